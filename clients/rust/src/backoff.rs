@@ -19,10 +19,6 @@ impl Backoff {
         ceiling.mul_f64(rand::random())
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
-        self.failures > 0
-    }
-
     pub(crate) fn reset(&mut self) {
         self.failures = 0;
     }

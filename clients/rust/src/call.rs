@@ -24,6 +24,7 @@ pub(crate) const MAX_DURATION: Duration = Span::MAX.as_duration();
 
 /// An API request, independent of the node that it is sent to.
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the properties are independent")]
 pub(crate) struct ApiCall {
     pub(crate) method: Method,
     /// The percent-encoded path and query.
@@ -40,6 +41,10 @@ pub(crate) struct ApiCall {
     /// retried only after an attempt with an unknown effect, and its effect stays unknown, because that attempt can still
     /// succeed after its retry was rejected.
     pub(crate) has_fallback: bool,
+    /// Whether the application has chosen the idempotency key, which is then never replaced.
+    pub(crate) has_own_key: bool,
+    /// Whether the call continues while the client closes.
+    pub(crate) is_cleanup: bool,
 }
 
 /// Omits the headers and body, which may contain secrets.
@@ -60,6 +65,8 @@ impl ApiCall {
             is_repeatable: false,
             has_large_response: false,
             has_fallback: false,
+            has_own_key: false,
+            is_cleanup: false,
         }
     }
 
@@ -77,6 +84,13 @@ impl ApiCall {
         // Without `merge`, a server before 0.1.8 would silently reset the omitted settings.
         let call = Self::write(Method::PUT, path).flag("merge", true);
         reset.iter().fold(call, |call, setting| call.query("reset", setting))
+    }
+
+    /// Uses the application's idempotency key, if it has given one.
+    pub(crate) fn own_key(mut self, key: Option<&str>) -> Self {
+        let Some(key) = key else { return self };
+        self.headers.retain(|(name, _)| name != "idempotency-key");
+        Self { has_own_key: true, ..self }.header("idempotency-key", key)
     }
 
     pub(crate) fn repeatable(self) -> Self {
@@ -217,7 +231,8 @@ impl ApiCall {
 
     /// Returns whether the call renews a session, a registration or a delivery.
     pub(crate) fn is_renewal(&self) -> bool {
-        self.method == Method::POST && self.path_without_query().ends_with("/renew")
+        self.method == Method::POST
+            && (self.path == "/v1/renewals" || self.path_without_query().ends_with("/renew"))
     }
 
     /// Returns whether the call is idempotent, and therefore safe to retry.
@@ -244,7 +259,7 @@ impl ApiCall {
     /// Returns the equivalent curl command for the base URL `base`.
     pub(crate) fn as_curl(&self, base: &str) -> String {
         // Omit the idempotency key, or running the command again would only replay the first response.
-        let headers = self.headers.iter().filter(|(name, _)| name != "idempotency-key");
+        let headers = self.headers.iter().filter(|(name, _)| self.has_own_key || name != "idempotency-key");
         let headers: Vec<_> = headers.map(|(name, value)| (&**name, &**value)).collect();
         let line =
             |body| crate::curl::line(self.method.as_str(), &format!("{base}{}", self.path), &headers, body);

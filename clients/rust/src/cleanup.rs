@@ -62,7 +62,7 @@ impl CleanupRequest {
 impl CleanupTask {
     pub fn new(client: &Coracle, call: ApiCall, retry_limit: RetryLimit) -> Self {
         let runtime = match &retry_limit {
-            // Run the cleanup on the runtime that renews the session.
+            // The session may be dropped outside of any runtime.
             RetryLimit::WhileAlive(life) => Some(life.runtime.clone()),
             RetryLimit::For(_) => Handle::try_current().ok(),
         };

@@ -24,6 +24,7 @@ use crate::combiner::Combiner;
 use crate::keepalive::LossChannels;
 use crate::recipes::lock::LOCKS;
 use crate::recipes::semaphore::SEMAPHORES;
+use crate::renewer::Renewer;
 use crate::transport::{CredentialSource, Credentials, SharedTransport, Transport};
 use crate::{
     Acquire, All, Auth, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv,
@@ -40,6 +41,7 @@ pub struct Coracle {
     pub(crate) shutdown_cleanup: Arc<ShutdownCleanup>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) loss_channels: Arc<LossChannels>,
+    pub(crate) renewer: Arc<Renewer>,
     pub(crate) combiner: Arc<Combiner>,
     pub(crate) warnings: warnings::Warnings,
     deadline: Duration,
@@ -130,6 +132,7 @@ impl Coracle {
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
             loss_channels: Arc::default(),
+            renewer: Arc::default(),
             combiner: Arc::default(),
             warnings: self.warnings.clone(),
             ..*self

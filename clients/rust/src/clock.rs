@@ -8,7 +8,7 @@ use std::ops::Add;
 use std::time::Duration;
 
 /// The longest interval between two clock reads, which bounds how late a deadline is noticed after a resume.
-pub(crate) const TICK: Duration = Duration::from_millis(200);
+const TICK: Duration = Duration::from_millis(200);
 
 thread_local! {
     /// The readings of both clocks when a test called [`use_runtime_clock`] on this thread.
@@ -20,6 +20,11 @@ thread_local! {
 /// This function exists for the crate's own tests, and is not part of its stable API.
 pub fn use_runtime_clock() {
     RUNTIME_ORIGIN.set(RUNTIME_ORIGIN.get().or_else(|| Some((read(), tokio::time::Instant::now()))));
+}
+
+/// Returns whether this thread has a clock of its own, which a task on another thread would not share.
+pub(crate) fn is_simulated() -> bool {
+    cfg!(test) || RUNTIME_ORIGIN.get().is_some()
 }
 
 /// A point in time on the suspend-aware clock.

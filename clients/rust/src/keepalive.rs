@@ -6,7 +6,8 @@
 mod loss_channel;
 mod renewal;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use coracle_api::{ErrorCode, Lost, Progress, SessionId};
@@ -20,6 +21,7 @@ use crate::call::{ApiCall, truncate_text};
 use crate::claim_target::ClaimTarget;
 use crate::cleanup::{CleanupTask, RetryLimit};
 use crate::clock::{self, BootInstant};
+use crate::renewer;
 use crate::session_status::{GrantToken, LocalSessionStatus, SessionLiveness, SessionState};
 use crate::{Coracle, Error, LossReason};
 
@@ -38,7 +40,7 @@ pub struct Session {
 struct SessionInner {
     shared: Arc<KeepAliveState>,
     task: AbortHandle,
-    /// The runtime of the keep-alive task.
+    /// The application's runtime, which runs the cleanup so that its shutdown waits for that.
     runtime: Handle,
 }
 
@@ -48,7 +50,11 @@ struct KeepAliveState {
     id: SessionId,
     ttl: Duration,
     status: watch::Sender<LocalSessionStatus>,
-    progress: Mutex<Option<Progress>>,
+    /// Whether the server ends the session once nothing is attached to it.
+    is_private: bool,
+    /// Whether the application has had access to the session, and so may have attached more to it.
+    is_exposed: AtomicBool,
+    progress: watch::Sender<Option<Progress>>,
     renew_now: Notify,
     /// The number of callers that are waiting for a loss.
     listeners: watch::Sender<usize>,
@@ -65,23 +71,32 @@ impl Session {
         valid_for: Duration,
         sent: BootInstant,
     ) -> Self {
-        let shared = Arc::new(KeepAliveState {
-            client,
-            id,
-            ttl,
-            status: watch::Sender::new(LocalSessionStatus::new(sent + valid_for)),
-            progress: Mutex::new(None),
-            renew_now: Notify::new(),
-            listeners: watch::Sender::new(0),
-            blocks: watch::Sender::new(()),
-        });
+        Self::start(KeepAliveState::new(client, id, ttl, sent + valid_for))
+    }
 
+    /// Like [`Self::start_keepalive`], for a session that the server has opened for a claim.
+    pub(crate) fn start_private(
+        client: Coracle,
+        id: SessionId,
+        ttl: Duration,
+        valid_for: Duration,
+        sent: BootInstant,
+    ) -> Self {
+        Self::start(KeepAliveState {
+            is_private: true,
+            ..KeepAliveState::new(client, id, ttl, sent + valid_for)
+        })
+    }
+
+    fn start(state: KeepAliveState) -> Self {
         // If the open request was retried, less than the full TTL remains.
-        let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
-        let runtime = Handle::current();
+        let left = state.status.borrow().valid_until.remaining();
+        let due = BootInstant::now() + left.saturating_sub(state.ttl / 3 * 2);
+
+        let shared = Arc::new(state);
         let kept = Arc::clone(&shared);
         let guard = shared.client.lifecycle.guard();
-        let keeper = runtime.spawn(async move {
+        let keeper = renewer::runtime().spawn(async move {
             tokio::select! {
                 biased;
                 () = kept.client.lifecycle.closing() => kept.end_after_blocks().await,
@@ -90,7 +105,9 @@ impl Session {
             drop(guard);
         });
 
-        Self { inner: Arc::new(SessionInner { shared, task: keeper.abort_handle(), runtime }) }
+        Self {
+            inner: Arc::new(SessionInner { shared, task: keeper.abort_handle(), runtime: Handle::current() }),
+        }
     }
 
     #[must_use]
@@ -163,8 +180,7 @@ impl Session {
     /// Waits until a renewal is rejected with 401 or 403. The session and all that it holds remain valid for
     /// [`Session::valid_for`], and are then lost for this reason. Never resolves for a session that ends otherwise.
     ///
-    /// If the credentials come from a file, renewals continue after a 401. The session becomes [`SessionState::Active`]
-    /// again if the file gets valid credentials of the same principal in that time.
+    /// Renewals continue, and the session becomes [`SessionState::Active`] again if one is accepted in that time.
     #[doc(alias = "rejected")]
     pub async fn refused(&self) -> LossReason {
         let mut receiver = self.inner.shared.status.subscribe();
@@ -216,13 +232,12 @@ impl Session {
         self.inner.shared.status.borrow().loss(Some((claim, grant)))
     }
 
-    /// Reports the progress of the session's work, 0 to 100. It triggers an immediate renewal. The note is truncated to
+    /// Reports the progress of the session's work, 0 to 100. It is sent in the background, at once. The note is truncated to
     /// 512 bytes.
     pub fn report(&self, percent: u8, note: Option<String>) {
         let note = note.map(|note| truncate_text(&note).to_owned());
         let progress = Progress { percent: percent.min(100), note };
-        *self.inner.shared.progress.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
-        self.inner.shared.renew_now.notify_one();
+        self.inner.shared.progress.send_replace(Some(progress));
     }
 
     /// Closes the session, which releases everything that it holds and cancels its waits.
@@ -235,6 +250,21 @@ impl Session {
             Err(error) if is_gone(&error) => Ok(()),
             closed => closed,
         }
+    }
+
+    /// Records that the application has access to the session.
+    pub(crate) fn expose(&self) {
+        self.inner.shared.is_exposed.store(true, Relaxed);
+    }
+
+    /// Returns whether the release of its claim ends the session, so that closing it takes no request.
+    pub(crate) fn ends_with_claim(&self) -> bool {
+        self.inner.shared.ends_with_claim()
+    }
+
+    /// Returns why a claim was lost whose session no longer exists, although it is still valid by the local clock.
+    pub(crate) fn reason_if_gone(&self) -> LossReason {
+        self.inner.shared.reason_if_gone()
     }
 
     /// Closes the session in the background, also if it is lost, because the cluster may still have it.
@@ -255,22 +285,37 @@ impl Session {
 }
 
 impl KeepAliveState {
+    fn new(client: Coracle, id: SessionId, ttl: Duration, valid_until: BootInstant) -> Self {
+        Self {
+            client,
+            id,
+            ttl,
+            status: watch::Sender::new(LocalSessionStatus::new(valid_until)),
+            is_private: false,
+            is_exposed: AtomicBool::new(false),
+            progress: watch::Sender::new(None),
+            renew_now: Notify::new(),
+            listeners: watch::Sender::new(0),
+            blocks: watch::Sender::new(()),
+        }
+    }
+
+    fn ends_with_claim(&self) -> bool {
+        self.is_private && !self.is_exposed.load(Relaxed)
+    }
+
+    /// A private session ends early because its claim was broken or transferred.
+    fn reason_if_gone(&self) -> LossReason {
+        if self.is_private { LossReason::Revoked } else { LossReason::Expired }
+    }
+
     /// Renews the session until it is lost.
     async fn keep_alive(self: &Arc<Self>, due: BootInstant) {
-        let reason = tokio::select! {
-            reason = renewal::renew_loop(self, due) => reason,
-            () = loss_channel::listen(self) => return,
-        };
-        if matches!(reason, LossReason::Unauthenticated | LossReason::Forbidden) {
-            // The last renewal still holds, so the application has that time to stop cleanly.
-            self.status.send_modify(|status| {
-                status.rejection = Some(reason);
-                status.set_state(SessionState::Suspended);
-            });
-            let valid_until = self.status.borrow().valid_until;
-            clock::sleep_until(valid_until).await;
+        tokio::select! {
+            reason = renewal::renew_loop(self, due) => self.set_state(SessionState::Lost(reason)),
+            never = renewal::report_loop(self) => match never {},
+            () = loss_channel::listen(self) => {}
         }
-        self.set_state(SessionState::Lost(reason));
     }
 
     /// Cancels the blocks that run under the session's claims, and closes the session once they have been dropped. If
@@ -303,7 +348,9 @@ impl SessionInner {
 
 impl Drop for SessionInner {
     fn drop(&mut self) {
-        if !self.shared.status.borrow().is_lost() {
+        if self.shared.ends_with_claim() {
+            self.task.abort();
+        } else if !self.shared.status.borrow().is_lost() {
             let _guard = self.shared.client.lifecycle.guard();
             drop(self.end());
         }

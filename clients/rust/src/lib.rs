@@ -46,6 +46,7 @@ mod keepalive;
 mod kv;
 mod list_query;
 mod recipes;
+mod renewer;
 mod resumable_stream;
 mod session;
 mod session_name;

@@ -31,7 +31,7 @@ pub enum SessionState {
 #[derive(Debug, Clone)]
 pub(crate) struct SessionLiveness {
     pub status: watch::Receiver<LocalSessionStatus>,
-    /// The runtime that renews the session.
+    /// The runtime that opened the session.
     pub runtime: Handle,
 }
 
@@ -107,7 +107,7 @@ impl LocalSessionStatus {
     }
 
     /// Applies the response to a renewal that was sent at `sent`.
-    pub fn apply_renewal(&mut self, sent: BootInstant, revision: Option<u64>, renewed: SessionRenewed) {
+    pub fn apply_renewal(&mut self, sent: BootInstant, renewed: SessionRenewed) {
         // The loss may already have been reported, so it must not be undone.
         if self.loss(None).is_some() {
             return;
@@ -131,8 +131,8 @@ impl LocalSessionStatus {
 
         // Ignore the holds from a node that is behind an earlier response.
         let seen = self.held.as_ref().map_or(0, |(revision, _)| *revision);
-        if let Some(revision) = revision.filter(|revision| *revision >= seen) {
-            self.held = Some((revision, renewed.holds));
+        if renewed.revision >= seen {
+            self.held = Some((renewed.revision, renewed.holds));
         }
     }
 

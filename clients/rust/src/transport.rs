@@ -9,8 +9,8 @@ mod dns;
 mod failure;
 mod first_contact;
 mod hedge;
+mod hurry;
 mod liveness;
-mod renewal_turns;
 mod rotation;
 mod route;
 pub(crate) mod tls;
@@ -30,13 +30,14 @@ use tokio::time::Instant;
 
 pub(crate) use self::affinity::ClusterAffinity;
 use self::attempt_deadline::AttemptDeadline;
-pub(crate) use self::combined::{Combining, ShareFn, SharedAttempt, SharedFuture};
+pub(crate) use self::combined::{Combining, ShareFn, SharedAttempt, SharedFuture, own_attempt};
 pub(crate) use self::credentials::{CredentialSource, Credentials};
 pub(crate) use self::failure::AttemptError;
 use self::failure::{classify_send_error, interrupted, is_foreign_page, is_unsent, timed_out, tls_failure};
 pub(crate) use self::first_contact::{ConnectFailures, FirstContact};
+pub(crate) use self::hedge::ResponseTime;
+pub(crate) use self::hurry::Hurry;
 pub(crate) use self::liveness::{Liveness, NodeSilent, PROBE_INTERVAL};
-pub(crate) use self::renewal_turns::RenewalTurns;
 pub use self::rotation::ROTATION_GRACE;
 pub(crate) use self::rotation::{CredentialRotation, ROTATION_POLL};
 pub(crate) use self::route::{Route, Routes};
@@ -62,8 +63,8 @@ pub(crate) struct Transport {
     /// The time (Unix milliseconds) up to which the cluster has expired idempotency keys. It matters if it is later
     /// than the local time, which happens after a clock was ahead.
     pub(crate) keys_expired_until: AtomicU64,
-    /// Limits the renewals of sessions and registrations that are in flight.
-    pub(crate) renewal_turns: RenewalTurns,
+    pub(crate) last_delivery_renewal: ResponseTime,
+    pub(crate) hurry: Hurry,
     pub(crate) contact: FirstContact,
     pub(crate) affinity: Arc<ClusterAffinity>,
     pub(crate) rotation: CredentialRotation,
@@ -76,7 +77,7 @@ pub(crate) struct Transport {
 pub(crate) type Attempt = Result<ApiResponse, AttemptError>;
 
 /// A successful response.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ApiResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
@@ -118,7 +119,8 @@ impl Transport {
             routes: Arc::new(self.routes.with_new_connections()),
             credentials: self.credentials.clone(),
             keys_expired_until: self.keys_expired_until.load(Ordering::Relaxed).into(),
-            renewal_turns: RenewalTurns::default(),
+            last_delivery_renewal: ResponseTime::default(),
+            hurry: Hurry::default(),
             contact: FirstContact::default(),
             affinity: self.affinity.clone(),
             rotation: CredentialRotation::default(),
@@ -135,7 +137,7 @@ impl Transport {
     /// Replaces a call's idempotency key if the cluster would reject it as expired.
     pub(crate) fn with_valid_key<'a>(&self, call: &'a ApiCall) -> Cow<'a, ApiCall> {
         let forgotten = self.keys_expired_until.load(Ordering::Relaxed);
-        if forgotten > unix_ms() {
+        if forgotten > unix_ms() && !call.has_own_key {
             Cow::Owned(call.clone().with_key_after(forgotten))
         } else {
             Cow::Borrowed(call)
@@ -183,6 +185,7 @@ impl Transport {
             };
 
             if std::mem::take(&mut is_first)
+                && !call.has_own_key
                 && let Some(forgotten) = failure.keys_expired_until()
             {
                 // This was the first attempt, so a new idempotency key cannot cause a duplicate.
@@ -345,7 +348,8 @@ impl Transport {
         let started = Instant::now();
         let pending = self.routes.start_attempt(route, call);
         let node = self.routes.liveness(route);
-        let result = deadline.limit(pin!(self.while_responsive(&node, exchange))).await;
+        let response = pin!(self.while_responsive(&node, exchange));
+        let result = self.hurry.limit(call, deadline.limit(response)).await;
         pending.finish();
         self.routes.act_on_report();
         if matches!(result, Some(Ok(Err(AttemptError::Interrupted { .. })))) {
@@ -355,7 +359,7 @@ impl Transport {
         let mut result = match result {
             Some(Ok(result)) => result,
             Some(Err(NodeSilent)) => Err(timed_out(self.routes.endpoint(route), started.elapsed())),
-            None => Err(timed_out(self.routes.endpoint(route), deadline.timeout)),
+            None => Err(timed_out(self.routes.endpoint(route), deadline.timeout.min(started.elapsed()))),
         };
         if matches!(result, Ok(_) | Err(AttemptError::Problem { .. })) {
             node.note_heard();

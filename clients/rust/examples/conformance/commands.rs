@@ -194,6 +194,9 @@ impl Driver {
         if let Some(priority) = command.priority {
             send = send.priority(priority);
         }
+        if let Some(key) = &command.idempotency_key {
+            send = send.idempotency_key(key);
+        }
         send.await?;
         Ok(())
     }
@@ -228,7 +231,7 @@ impl Driver {
         }
         let claim = Arc::new(acquire.wait(Duration::from_millis(command.wait_ms)).acquire().await?);
         *lock(&own.claim) = Some(Arc::clone(&claim));
-        let acquired = json!({ "token": claim.token(), "session": claim.session().id() });
+        let acquired = json!({ "token": claim.token(), "session": claim.session_id() });
         let block = |fence| async move {
             own.fence.get_or_init(|| fence);
             command.emit("acquired", acquired);

@@ -24,6 +24,7 @@ pub struct Command {
     pub content_type: String,
     pub headers: BTreeMap<String, String>,
     pub priority: Option<u8>,
+    pub idempotency_key: Option<String>,
     pub combine_sends: Option<bool>,
     pub if_match: Option<u64>,
     pub fence: Option<u64>,

@@ -24,6 +24,8 @@ pub(crate) enum IfUnanswered {
     /// The call is a receive, whose response may be in transit. It is repeated with its idempotency key and almost no wait,
     /// which returns that response again. If that fails, the client warns.
     Repeat,
+    /// The call acquires a claim. It is repeated with its idempotency key, also after an error with an unknown effect.
+    Recover,
 }
 
 /// Sends a call. If the future is dropped, the call continues until `linger` after its start. If a response arrives by
@@ -50,12 +52,21 @@ pub(crate) async fn send_or_undo(
             .pending
             .insert((Box::pin(async move { client.send_cleanup(call).await }), Box::new(undo)));
 
-        let result = response.await;
-        unanswered.pending = None;
+        let result = response.as_mut().await;
+        if if_unanswered == IfUnanswered::Recover && is_unknown(&result) {
+            *response = Box::pin(std::future::pending());
+            unanswered.end = Instant::now();
+        } else {
+            unanswered.pending = None;
+        }
         result
     };
 
     client.lifecycle.until_closing(send).await
+}
+
+fn is_unknown(result: &Result<ApiResponse, Error>) -> bool {
+    result.as_ref().is_err_and(|error| error.effect() != Effect::None)
 }
 
 // Both are `Sync`, so that the futures of public functions are.
@@ -75,7 +86,7 @@ impl Drop for UndoOnCancel<'_> {
     fn drop(&mut self) {
         let Some((response, undo)) = self.pending.take() else { return };
         let end = self.end;
-        let repeats = self.if_unanswered == IfUnanswered::Repeat;
+        let if_unanswered = self.if_unanswered;
         let mark = self.client.pending_cleanups.register(self.call);
         let client = self.client.with_deadline(ROUND_DEADLINE);
         let mut call = self.call.clone();
@@ -83,12 +94,13 @@ impl Drop for UndoOnCancel<'_> {
         self.runtime.spawn(async move {
             // Even after `end`, this returns a response that has already arrived.
             let mut response = tokio::time::timeout_at(end, response).await.ok();
-            let is_unknown =
-                |result: &Result<_, Error>| result.as_ref().is_err_and(|it| it.effect() != Effect::None);
-            if repeats && response.as_ref().is_none_or(is_unknown) {
+            if if_unanswered != IfUnanswered::Abandon && response.as_ref().is_none_or(is_unknown) {
                 call.end_wait();
                 let repeated = client.send_cleanup(call.clone()).await;
-                response = Some(repeated.inspect_err(|error| client.warn_if_unsettled(&call, error)));
+                if let (IfUnanswered::Repeat, Err(error)) = (if_unanswered, &repeated) {
+                    client.warn_if_unsettled(&call, error);
+                }
+                response = Some(repeated);
             }
 
             // The next call waits for this mark, so it cannot overtake the messages that are being requeued.

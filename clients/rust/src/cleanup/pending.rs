@@ -42,16 +42,16 @@ impl PendingCleanups {
         }
     }
 
-    /// Waits for the tasks that are pending on the path of `call` now.
-    pub(crate) async fn earlier_finished(&self, call: &ApiCall) {
-        for mut cleanup in self.subscribe_to_path(call) {
+    /// Waits for the tasks that are pending on a path now. Its query is ignored.
+    pub(crate) async fn earlier_finished(&self, path: &str) {
+        for mut cleanup in self.subscribe_to_path(path) {
             let _ = cleanup.changed().await;
         }
     }
 
-    fn subscribe_to_path(&self, call: &ApiCall) -> Vec<watch::Receiver<()>> {
+    fn subscribe_to_path(&self, path: &str) -> Vec<watch::Receiver<()>> {
         self.marks()
-            .get(call.path_without_query())
+            .get(path.split('?').next().unwrap_or_default())
             .into_iter()
             .flat_map(BTreeMap::values)
             .map(watch::Sender::subscribe)
@@ -74,8 +74,8 @@ impl Drop for PendingCleanupGuard {
     }
 }
 
-/// Waits for the cleanup tasks currently pending on the path of `call`, for at most the timeout of one attempt.
-pub(crate) async fn wait_for_pending_cleanups(client: &Coracle, call: &ApiCall) {
-    let all_over = client.pending_cleanups.earlier_finished(call);
+/// Waits for the cleanup tasks currently pending on a path, for at most the timeout of one attempt.
+pub(crate) async fn wait_for_pending_cleanups(client: &Coracle, path: &str) {
+    let all_over = client.pending_cleanups.earlier_finished(path);
     let _ = tokio::time::timeout(client.transport.attempt_timeout.min(client.deadline()), all_over).await;
 }

@@ -125,6 +125,7 @@ impl Coracle {
     /// within the client's deadline if that is shorter. The client is closed anyway, and what it still held expires
     /// with its TTL.
     pub async fn close(&self) -> Result<(), Error> {
+        let _stopping = self.transport.hurry.start();
         self.lifecycle.advance(Phase::Closing);
         let running = std::mem::take(&mut *lock(&self.lifecycle.cancellable));
         running.iter().filter_map(Weak::upgrade).for_each(|work| work.cancel());
@@ -160,7 +161,7 @@ impl Coracle {
 
     /// Sends a call that releases something, which is allowed while the client is closing.
     pub(crate) async fn send_cleanup(&self, call: ApiCall) -> Result<ApiResponse, Error> {
-        self.send_before(Phase::Closed, call).await
+        self.send_before(Phase::Closed, ApiCall { is_cleanup: true, ..call }).await
     }
 
     /// Sends a call, and aborts it when the client reaches `phase`.

@@ -21,8 +21,6 @@ use crate::{ChangesUpdate, Coracle, Error};
 const JOIN_DELAY: Duration = Duration::from_millis(500);
 /// Paces the frames of the channel, and the renewals that it brings forward.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The most renewals per interval of sessions that only may have changed.
-const MAX_DOUBTFUL_RENEWALS: usize = 5;
 /// The most sessions that the server accepts for one stream.
 const MAX_MEMBERS: usize = 200;
 
@@ -74,10 +72,8 @@ struct ChannelState {
 #[derive(Debug)]
 struct Member {
     session: Weak<KeepAliveState>,
-    /// A revision at which the session has changed, or 0.
+    /// A revision up to which the session may have changed, or 0.
     changed: u64,
-    /// A revision up to which it may have changed unnoticed, or 0.
-    doubtful: u64,
     /// Whether the current stream was opened for it.
     is_covered: bool,
 }
@@ -98,7 +94,7 @@ impl Membership {
         });
 
         let mut state = channel.state();
-        let member = Member { session: Arc::downgrade(session), changed: 0, doubtful: 0, is_covered: false };
+        let member = Member { session: Arc::downgrade(session), changed: 0, is_covered: false };
         state.members.entry(session.id).or_default().push(member);
         let reader = state.reader.upgrade().is_none().then(|| Arc::new(()));
         if let Some(reader) = &reader {
@@ -227,12 +223,12 @@ impl LossChannel {
         // A stream says nothing about the time before it started.
         if report.may_be_incomplete || state.position.is_none() {
             for member in state.members.values_mut().flatten() {
-                member.doubtful = member.doubtful.max(report.revision);
+                member.changed = member.changed.max(report.revision);
             }
         }
         for id in &report.changed {
             for member in state.members.get_mut(id).into_iter().flatten() {
-                member.changed = report.revision;
+                member.changed = member.changed.max(report.revision);
             }
         }
         state.position = Some(report.revision).filter(|revision| *revision < u64::MAX);
@@ -245,7 +241,7 @@ impl LossChannel {
         let mut has_new = false;
         for member in state.members.values_mut().flatten().filter(|it| !it.is_covered) {
             member.is_covered = true;
-            member.doubtful = member.doubtful.max(position);
+            member.changed = member.changed.max(position);
             has_new = true;
         }
         has_new.then(|| state.members.keys().copied().collect())
@@ -254,21 +250,13 @@ impl LossChannel {
     /// Renews the sessions whose last renewal precedes a change. Returns false to end the reader.
     fn renew_changed(&self) -> bool {
         let mut state = self.state();
-        let mut doubtful_renewals = 0;
-        for member in state.members.values_mut().flatten().filter(|it| it.changed > 0 || it.doubtful > 0) {
+        for member in state.members.values_mut().flatten().filter(|it| it.changed > 0) {
             let Some(session) = member.session.upgrade() else { continue };
             let known = session.status.borrow().losses_revision.unwrap_or(0);
             if member.changed > known {
                 session.renew_now.notify_one();
-            } else if member.doubtful > known {
-                if doubtful_renewals == MAX_DOUBTFUL_RENEWALS {
-                    continue;
-                }
-                doubtful_renewals += 1;
-                session.renew_now.notify_one();
             }
             member.changed = 0;
-            member.doubtful = 0;
         }
 
         if state.members.is_empty() {

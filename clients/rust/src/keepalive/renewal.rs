@@ -1,133 +1,96 @@
-//! The loop that renews a session.
+//! The loops that renew a session and report its progress.
 
-use std::sync::PoisonError;
-use std::time::Duration;
+use std::convert::Infallible;
 
-use coracle_api::{Effect, ErrorCode, SessionRenew, SessionRenewed};
+use coracle_api::{Effect, ErrorCode, SessionRenew, SessionRenewal, SessionRenewed};
 use reqwest::Method;
 
-use super::KeepAliveState;
-use crate::backoff::Backoff;
+use super::{KeepAliveState, is_gone};
 use crate::call::ApiCall;
-use crate::clock::{self, BootInstant, TICK};
-use crate::transport::{ApiResponse, ROTATION_POLL};
+use crate::clock::{self, BootInstant};
+use crate::renewer::{Item, Renewal};
 use crate::{LossReason, SessionState};
 
-/// Renews at `due` and then every third of the TTL, until the session is lost or a renewal is permanently rejected.
+/// Renews at `due` and then every third of the TTL, whatever the error, until the validity ends or the session is gone.
 pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) -> LossReason {
-    let third = shared.ttl / 3;
-    let mut backoff = Backoff::default();
     let transport = &shared.client.transport;
     // The credentials of the last accepted renewal, and of the last attempt.
     let mut accepted = transport.rotation.generation();
     let mut tried = accepted;
 
     loop {
-        let valid_until = shared.status.borrow().valid_until;
-        wait_until_due(shared, due.min(valid_until), tried).await;
-
-        let left = shared.ttl.min(valid_until.remaining());
-        let turn = transport.renewal_turns.take(shared.ttl, left, backoff.has_failed());
-        let _turn = clock::timeout_at(valid_until, turn).await;
-        if valid_until.has_passed() {
+        let renewal = next_renewal(shared, due);
+        let early = async move {
+            tokio::select! {
+                () = shared.renew_now.notified() => {}
+                () = transport.rotation.replaced_after(tried) => {}
+            }
+        };
+        let Some(outcome) = clock::timeout_at(renewal.valid_until, shared.client.renew(renewal, early)).await
+        else {
             return shared.status.borrow().rejection.unwrap_or(LossReason::OutOfTime);
-        }
+        };
+        due = outcome.next_due;
+        tried = outcome.credentials;
 
-        tried = transport.rotation.generation();
-        let timeout = transport.attempt_timeout.min(third).min(valid_until.remaining());
-        // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
-        let renewal = clock::timeout_at(BootInstant::now() + timeout + TICK, renew(shared, timeout)).await;
-
-        match renewal.unwrap_or(Err(FAILED)) {
-            Ok((response, renewed)) => {
-                backoff.reset();
-                accepted = tried;
-                due = response.sent + third;
-                let revision = response.number_header("coracle-revision");
-                shared.status.send_modify(|status| status.apply_renewal(response.sent, revision, renewed));
-            }
-            // The credentials have changed during the attempt, so the next one follows at once.
-            Err(SessionRenewalError::Fatal(_) | SessionRenewalError::NotFound)
-                if transport.rotation.generation() != tried && transport.may_change_principal() => {}
-            // To the new credentials of another principal, the session appears expired.
-            Err(SessionRenewalError::NotFound) if tried != accepted && transport.may_change_principal() => {
-                return LossReason::Unauthenticated;
-            }
-            Err(SessionRenewalError::NotFound) => return LossReason::Expired,
-            Err(SessionRenewalError::Fatal(reason @ LossReason::Unauthenticated))
-                if transport.has_replaceable_identity() =>
-            {
-                shared.status.send_modify(|status| {
-                    status.rejection = Some(reason);
-                    status.set_state(SessionState::Suspended);
-                });
-                due = BootInstant::now() + (third / 4).min(ROTATION_POLL);
-            }
-            Err(SessionRenewalError::Fatal(reason)) => return reason,
-            Err(SessionRenewalError::Failed { pause }) => {
-                shared.set_state(SessionState::Suspended);
-                due = BootInstant::now() + backoff.next().min(third / 2).max(pause);
-            }
-        }
-    }
-}
-
-/// Waits until `due`, until a renewal is requested, or until the credentials of the generation `tried` are replaced.
-async fn wait_until_due(shared: &KeepAliveState, due: BootInstant, tried: u64) {
-    let sooner = async {
-        tokio::select! {
-            () = shared.renew_now.notified() => {}
-            () = shared.client.transport.rotation.replaced_after(tried) => {}
-        }
-    };
-    clock::timeout_at(due, sooner).await;
-}
-
-enum SessionRenewalError {
-    Fatal(LossReason),
-    /// The session has ended, or belongs to another principal.
-    NotFound,
-    Failed {
-        pause: Duration,
-    },
-}
-
-const FAILED: SessionRenewalError = SessionRenewalError::Failed { pause: Duration::ZERO };
-
-async fn renew(
-    shared: &KeepAliveState,
-    timeout: Duration,
-) -> Result<(ApiResponse, SessionRenewed), SessionRenewalError> {
-    let progress = shared.progress.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let seen = shared.status.borrow().losses_revision.filter(|revision| *revision > 0);
-    let call =
-        ApiCall::new(Method::POST, format!("/v1/sessions/{}/renew", shared.id)).query_some("after", seen);
-    let call = match progress {
-        Some(_) => call.json(&SessionRenew { progress: progress.clone(), meta: None }),
-        None => Ok(call),
-    };
-    let call = call.map_err(|_| FAILED)?;
-
-    let response = match shared.client.transport.send_hedged(&call, shared.ttl, timeout).await {
-        Ok(Ok(response)) => response,
-        Ok(Err(failure)) => {
-            let error = failure.into_error(Effect::None);
-            return Err(match error.auth_rejection() {
-                Some(reason) => SessionRenewalError::Fatal(reason),
-                None if error.error_code() == Some(ErrorCode::EpochChanged) => {
-                    SessionRenewalError::Fatal(LossReason::Expired)
+        let response = outcome.attempt.map_err(|failure| failure.into_error(Effect::None));
+        let error =
+            match response.and_then(|response| Ok((response.sent, response.json::<SessionRenewed>()?))) {
+                Ok((sent, renewed)) => {
+                    accepted = tried;
+                    shared.status.send_modify(|status| status.apply_renewal(sent, renewed));
+                    continue;
                 }
-                None if super::is_gone(&error) => SessionRenewalError::NotFound,
-                None => SessionRenewalError::Failed { pause: error.retry_delay(Duration::ZERO) },
-            });
-        }
-        Err(_) => return Err(FAILED),
-    };
-    let renewed = response.json().map_err(|_| FAILED)?;
+                Err(error) => error,
+            };
 
-    let mut reported = shared.progress.lock().unwrap_or_else(PoisonError::into_inner);
-    if *reported == progress {
-        *reported = None;
+        let rejection = match error.error_code() {
+            Some(ErrorCode::EpochChanged) => return LossReason::Expired,
+            // The credentials have changed during the attempt, so the next one follows at once.
+            _ if transport.rotation.generation() != tried && transport.may_change_principal() => continue,
+            // To the new credentials of another principal, the session appears expired.
+            _ if is_gone(&error) && tried != accepted && transport.may_change_principal() => {
+                Some(LossReason::Unauthenticated)
+            }
+            _ if is_gone(&error) => return shared.reason_if_gone(),
+            _ => error.auth_rejection(),
+        };
+        shared.status.send_modify(|status| {
+            status.rejection = rejection.or(status.rejection);
+            status.set_state(SessionState::Suspended);
+        });
     }
-    Ok((response, renewed))
+}
+
+fn next_renewal(shared: &KeepAliveState, due: BootInstant) -> Renewal {
+    let status = shared.status.borrow();
+    let item = Item::Session(SessionRenewal::new(shared.id, status.losses_revision.unwrap_or(0)));
+    Renewal { item, ttl: shared.ttl, due, valid_until: status.valid_until }
+}
+
+/// Sends the latest progress. It has to be stored, so it travels apart from the renewals.
+pub(super) async fn report_loop(shared: &KeepAliveState) -> Infallible {
+    let mut reports = shared.progress.subscribe();
+    reports.mark_changed();
+    loop {
+        // `shared` owns the sender, so the channel cannot close.
+        let _ = reports.changed().await;
+        let Some(progress) = reports.borrow_and_update().clone() else { continue };
+        let call = ApiCall::new(Method::POST, format!("/v1/sessions/{}/renew", shared.id)).repeatable();
+        let Ok(call) = call.json(&SessionRenew { progress: Some(progress), meta: None }) else { continue };
+
+        match shared.client.transport.send(&call, shared.client.deadline()).await {
+            // Only a renewal's result updates the status, such as `stalled`.
+            Ok(_) => shared.renew_now.notify_one(),
+            Err(error) if error.is_temporary() => {
+                tokio::time::sleep(shared.ttl / 3).await;
+                reports.mark_changed();
+            }
+            Err(error) => {
+                if is_gone(&error) {
+                    shared.renew_now.notify_one();
+                }
+            }
+        }
+    }
 }

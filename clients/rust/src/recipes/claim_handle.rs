@@ -55,7 +55,7 @@ impl ClaimHandle {
         releases: Vec<ApiCall>,
         retry_limit: RetryLimit,
     ) -> Self {
-        join_all(releases.iter().map(|call| wait_for_pending_cleanups(client, call))).await;
+        join_all(releases.iter().map(|call| wait_for_pending_cleanups(client, &call.path))).await;
         let releases = releases
             .into_iter()
             .map(|call| CleanupTask::new(client, name.apply_to(call), retry_limit.clone()))
@@ -63,16 +63,20 @@ impl ClaimHandle {
         Self { client: client.clone(), name, releases, is_accepted: false }
     }
 
+    /// Creates the handle of a granted claim that has no name.
+    pub fn unnamed(client: &Coracle, release: ApiCall, retry_limit: RetryLimit) -> Self {
+        let releases = vec![CleanupTask::new(client, release, retry_limit)];
+        Self { client: client.clone(), name: ClaimName::NONE, releases, is_accepted: true }
+    }
+
+    pub fn client(&self) -> &Coracle {
+        &self.client
+    }
+
     /// Sends a request with the claim's name.
     pub async fn send(&mut self, call: ApiCall) -> Result<ApiResponse, Error> {
         let response = self.client.send(self.name.apply_to(call)).await?;
         self.is_accepted = true;
-        // An older cluster did not record the name. After an upgrade, a release by name would not end this claim.
-        if response.text_header(HEADER).is_none() {
-            for ending in &mut self.releases {
-                ending.update_call(|call| ClaimName::NONE.apply_to(call));
-            }
-        }
         Ok(response)
     }
 

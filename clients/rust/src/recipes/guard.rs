@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use coracle_api::{ErrorCode, Mode};
+use coracle_api::{ErrorCode, Mode, SessionId};
 
 use crate::claim_target::ClaimTarget;
 use crate::fencing_token::Fence;
@@ -73,9 +73,18 @@ impl ClaimGuard {
         Fence::new(self.claim.to_string(), self.grant.token)
     }
 
+    /// Returns the claim's session. You can attach more to a dedicated one, so its release then also closes it, which
+    /// takes one more request.
     #[must_use]
     pub fn session(&self) -> &Session {
+        self.session.expose();
         &self.session
+    }
+
+    /// Returns the ID of the claim's session, for example for a log. To attach anything to it, use [`Self::session`].
+    #[must_use]
+    pub fn session_id(&self) -> SessionId {
+        self.session.id()
     }
 
     /// Returns how long the claim remains valid without another renewal, or zero if it is lost.
@@ -136,9 +145,10 @@ impl ClaimGuard {
         let held = self.check();
         // Closing a dedicated session would also release the claim, but would not report whether the token was current.
         let released = self.handle.end().await;
-        let loss = released.as_ref().err().and_then(reported_loss);
+        let loss = released.as_ref().err().and_then(|error| reported_loss(error, &self.session));
 
-        if self.own_session {
+        let has_ended = released.is_ok() && self.session.ends_with_claim();
+        if self.own_session && !has_ended {
             if held.is_ok() && loss.is_some() {
                 // Only the result tells the caller of this loss, so a stalled close must not delay it.
                 self.session.close_later();
@@ -151,18 +161,27 @@ impl ClaimGuard {
         loss.map_or(released, |reason| Err(Error::ClaimLost { name: self.claim.name, reason }))
     }
 
+    /// Like [`Self::release`], for a program that is about to exit. An attempt gets only 2 s, so that an unanswered one
+    /// is repeated soon.
+    ///
+    /// # Errors
+    /// As for [`Self::release`].
+    pub async fn release_quickly(self) -> Result<(), Error> {
+        let _stopping = self.handle.client().transport.hurry.start();
+        self.release().await
+    }
+
     fn loss_error(&self, reason: LossReason) -> Error {
         Error::ClaimLost { name: self.claim.name.clone(), reason }
     }
 }
 
 /// Returns how a claim had ended, if that is why its release has failed.
-fn reported_loss(error: &Error) -> Option<LossReason> {
+fn reported_loss(error: &Error, session: &Session) -> Option<LossReason> {
     match error.error_code()? {
         ErrorCode::NotHolder | ErrorCode::NotLeader | ErrorCode::ClaimEnded => Some(LossReason::Revoked),
-        ErrorCode::SessionExpired | ErrorCode::SessionNotFound | ErrorCode::EpochChanged => {
-            Some(LossReason::Expired)
-        }
+        ErrorCode::SessionExpired | ErrorCode::SessionNotFound => Some(session.reason_if_gone()),
+        ErrorCode::EpochChanged => Some(LossReason::Expired),
         _ => None,
     }
 }

@@ -1,5 +1,7 @@
 //! Acquires locks, semaphore permits and leadership through their wait queues, and manages locks.
 
+mod first_try;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use crate::recipes::claim_handle::{ClaimHandle, ClaimName};
 use crate::recipes::nesting::EnclosingSessions;
 use crate::session::all_pages;
 use crate::session_status::GrantToken;
+use crate::transport::ApiResponse;
 use crate::{ClaimGuard, Coracle, Error, ListQuery, LossReason, Session, WatchBuilder};
 
 /// How often a waiter asks for its position, if it has a callback for that. Each time is a log entry.
@@ -38,6 +41,12 @@ struct GrantResponse {
     revision: Option<u64>,
 }
 
+impl GrantResponse {
+    fn read(response: &ApiResponse) -> Result<Self, Error> {
+        Ok(Self { revision: response.number_header("coracle-revision"), ..response.json()? })
+    }
+}
+
 /// Reads a mode that a newer server has added as shared, which promises the holder the least.
 fn mode_or_shared<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Mode, D::Error> {
     let mode: String = serde::Deserialize::deserialize(deserializer)?;
@@ -46,8 +55,8 @@ fn mode_or_shared<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<M
 
 type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 
-/// A builder for acquiring a lock, permits or leadership. If no session is given, it opens a dedicated one, which is
-/// closed on release.
+/// A builder for acquiring a lock, permits or leadership. If no session is given, the claim has a dedicated one, which
+/// ends on release.
 #[derive(Clone)]
 #[must_use = "nothing is claimed before acquire()"]
 pub struct Acquire {
@@ -97,7 +106,8 @@ impl Acquire {
         self
     }
 
-    /// Sets the name of the dedicated session. The default is the owner, or else [`crate::default_session_name`].
+    /// Sets the name of the dedicated session. It is then opened and closed with requests of its own, even if the object
+    /// is free. Otherwise the owner identifies the holder, by default with [`crate::default_session_name`].
     pub fn session_name(mut self, name: impl Into<String>) -> Self {
         self.session_name = Some(name.into());
         self
@@ -106,7 +116,7 @@ impl Acquire {
     /// Declares that the lock `outer` is not released while this one is awaited, so that a deadlock fails with
     /// `would_deadlock`. Inside [`ClaimGuard::run`], that is automatic for a lock with a dedicated session.
     pub fn within(mut self, outer: &ClaimGuard) -> Self {
-        self.within = self.within.with(outer.enclosing().ids()).with([outer.session().id()]);
+        self.within = self.within.with(outer.enclosing().ids()).with([outer.session_id()]);
         self
     }
 
@@ -223,6 +233,18 @@ impl Acquire {
     }
 
     async fn attempt(&self, waiting_since: &mut Option<Instant>) -> Result<ClaimGuard, Error> {
+        if self.tries_first() {
+            match self.try_once().await {
+                Err(error) if is_busy(&error) && !self.wait.is_zero() => {}
+                // The session may have ended while the grant was in transit.
+                Ok(guard) if guard.check().is_err() => {
+                    waiting_since.get_or_insert_with(Instant::now);
+                    return Err(Error::SessionLost(guard.lost().await));
+                }
+                result => return result,
+            }
+        }
+
         let (session, own) = match &self.session {
             Some(session) => (session.clone(), false),
             None => (self.open_session().await?, true),
@@ -242,12 +264,7 @@ impl Acquire {
         };
 
         match result {
-            Ok(GrantResponse { token, mode, revision }) => {
-                handle.set_release_call(&self.claim.release(session.id()).query("token", token.to_string()));
-                let grant = GrantToken { token, revision: revision.unwrap_or(token) };
-                Ok(ClaimGuard::new(handle, self.claim.clone(), grant, mode, session, own)
-                    .nested_in(self.within.clone()))
-            }
+            Ok(granted) => Ok(self.guard(handle, &granted, session, own)),
             Err(error) if own => {
                 handle.cancel_cleanup();
                 session.close_after(Some(&error)).await;
@@ -258,6 +275,37 @@ impl Acquire {
                 Err(error)
             }
         }
+    }
+
+    fn guard(
+        &self,
+        mut handle: ClaimHandle,
+        granted: &GrantResponse,
+        session: Session,
+        own: bool,
+    ) -> ClaimGuard {
+        let &GrantResponse { token, mode, revision } = granted;
+        handle.set_release_call(&self.claim.release(session.id()).query("token", token.to_string()));
+        let grant = GrantToken { token, revision: revision.unwrap_or(token) };
+        ClaimGuard::new(handle, self.claim.clone(), grant, mode, session, own).nested_in(self.within.clone())
+    }
+
+    fn write_call(&self) -> ApiCall {
+        ApiCall::write(Method::POST, self.claim.path(self.claim.routes.acquire_verb))
+    }
+
+    fn with_options(&self, call: ApiCall, owner: Option<&str>) -> ApiCall {
+        let mut call = call.query_some("owner", owner);
+        for (name, what) in &self.parameters {
+            call = call.query(name, what);
+        }
+        if self.claim.is_lock() {
+            call = EnclosingSessions::current().with(self.within.ids()).apply_to(call);
+        }
+        if let Some(value) = &self.value {
+            call = call.body(value.bytes.clone(), &value.content_type);
+        }
+        call
     }
 
     async fn open_session(&self) -> Result<Session, Error> {
@@ -281,26 +329,14 @@ impl Acquire {
     ) -> Result<GrantResponse, Error> {
         loop {
             let left = end.map_or(MAX_LONG_POLL, |end| end.saturating_duration_since(Instant::now()));
-            let mut call = ApiCall::write(Method::POST, self.claim.path(self.claim.routes.acquire_verb))
-                .query("session", session.to_string())
-                .waiting(left.min(MAX_LONG_POLL))
-                .flag("keep", !self.wait.is_zero())
-                .query_some("owner", self.owner.as_deref());
-            for (name, what) in &self.parameters {
-                call = call.query(name, what);
-            }
-            if self.claim.is_lock() {
-                call = EnclosingSessions::current().with(self.within.ids()).apply_to(call);
-            }
-            if let Some(value) = &self.value {
-                call = call.body(value.bytes.clone(), &value.content_type);
-            }
+            let call =
+                self.write_call().query("session", session.to_string()).waiting(left.min(MAX_LONG_POLL));
+            let call = self.with_options(call.flag("keep", !self.wait.is_zero()), self.owner.as_deref());
 
             let credentials = self.client.transport.rotation.generation();
             let response = handle.send(call).await?;
             if response.status != StatusCode::ACCEPTED {
-                let revision = response.number_header("coracle-revision");
-                return response.json().map(|granted| GrantResponse { revision, ..granted });
+                return GrantResponse::read(&response);
             }
 
             let waiting: Waiting = response.json()?;
@@ -338,6 +374,10 @@ async fn wait_for_change(
         let unchanged = response.filter(|response| response.status == StatusCode::NOT_MODIFIED);
         after = unchanged.and_then(|response| response.number_header("coracle-revision"));
     }
+}
+
+fn is_busy(error: &Error) -> bool {
+    matches!(error.error_code(), Some(ErrorCode::LockHeld | ErrorCode::PermitsExhausted))
 }
 
 fn is_session_gone(error: &Error) -> bool {

@@ -89,7 +89,7 @@ impl DeliverySource {
             .query_some("visibility", requested.map(Span::from))
             .json(&Receipts { receipts })?;
         let transport = &self.client.transport;
-        let response = transport.send_hedged(&call, visibility, transport.attempt_timeout).await?;
+        let response = transport.send_hedged(&call, visibility, &transport.last_delivery_renewal).await?;
         response.map_err(|failure| failure.into_error(Effect::Unknown))?.json()
     }
 
@@ -132,7 +132,7 @@ impl DeliverySource {
 
             // Retries use the same idempotency key, so a lost response yields the same messages again.
             let call = self.receive_call(options, std::mem::take(&mut acks), left);
-            wait_for_pending_cleanups(&self.client, &call).await;
+            wait_for_pending_cleanups(&self.client, &call.path).await;
 
             let inbox = self.clone();
             let unseen = unseen.clone();

@@ -10,6 +10,7 @@ mod instance;
 mod probes;
 mod renewal;
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use crate::cleanup::{
 use crate::clock::BootInstant;
 use crate::recipes::rejections::RejectionTracker;
 use crate::recipes::service::instance_path;
+use crate::renewer;
 use crate::transport::ApiResponse;
 use crate::{Coracle, Error, LossReason};
 
@@ -67,7 +69,7 @@ pub enum RegistrationEnd {
 pub struct Registration {
     shared: Arc<RegistrationShared>,
     task: JoinHandle<()>,
-    /// The runtime of the keep-alive task.
+    /// The application's runtime, which runs the cleanup so that its shutdown waits for that.
     runtime: Handle,
 }
 
@@ -87,6 +89,7 @@ struct RegistrationShared {
     state: watch::Sender<RegistrationState>,
     generation: Mutex<u64>,
     refusal: Mutex<Option<LossReason>>,
+    has_failed: AtomicBool,
 }
 
 /// Updates that have not been sent yet.
@@ -128,6 +131,7 @@ impl RegisterRequest {
             state: watch::Sender::new(RegistrationState::Registered),
             generation: Mutex::new(0),
             refusal: Mutex::new(None),
+            has_failed: AtomicBool::new(false),
         });
 
         let due = shared.register().await?;
@@ -135,12 +139,14 @@ impl RegisterRequest {
 
         let kept = Arc::clone(&shared);
         let guard = shared.client.lifecycle.guard();
-        let keeper = tokio::spawn(async move {
+        let runtime = Handle::current();
+        let application = runtime.clone();
+        let keeper = renewer::runtime().spawn(async move {
             // Dropping the set stops the check.
             let mut checks = JoinSet::new();
             if let Some((check, state)) = check {
                 let shared = Arc::clone(&kept);
-                checks.spawn(check.run(state, move || shared.updated.notify_one()));
+                checks.spawn_on(check.run(state, move || shared.updated.notify_one()), &application);
             }
 
             tokio::select! {
@@ -154,7 +160,7 @@ impl RegisterRequest {
             drop(guard);
         });
 
-        Ok(Registration { shared, task: keeper, runtime: Handle::current() })
+        Ok(Registration { shared, task: keeper, runtime })
     }
 }
 
@@ -218,7 +224,7 @@ impl Registration {
         changes.filter_map(std::future::ready)
     }
 
-    /// Sets the instance's health status. It triggers an immediate renewal.
+    /// Sets the instance's health status. It is sent in the background, at once.
     ///
     /// With a [`HealthCheck`], `maintenance` and `draining` override the check, and any other status returns control to
     /// it.
@@ -245,9 +251,15 @@ impl Registration {
         self.shared.updated.notify_one();
     }
 
-    /// Reports the instance's load, 0 to 1. It is sent with the next renewal, without an extra request.
+    /// Reports the instance's load, 0 to 1. It is sent after the next renewal.
     pub fn set_load(&self, load: f64) {
         lock(&self.shared.updates).load = Ratio::from_f64(load.clamp(0.0, 1.0));
+    }
+
+    /// Records that the instance ends because of a failure, as dropping it in a panic does. If an operator has disabled
+    /// the instance, it then stays disabled when the same ID registers again.
+    pub fn mark_failed(&self) {
+        self.shared.has_failed.store(true, Relaxed);
     }
 
     /// Deregisters the instance and waits for confirmation. A successor with the same ID is not affected.
@@ -261,7 +273,7 @@ impl Registration {
         this.task.abort();
         // The task may be registering again. Once it has stopped, that registration is either recorded or being undone.
         let _ = (&mut this.task).await;
-        wait_for_pending_cleanups(&this.shared.client, &ApiCall::get(this.shared.path())).await;
+        wait_for_pending_cleanups(&this.shared.client, &this.shared.path()).await;
         match this.end().run().await {
             Err(error) if is_gone(error.error_code()) => Ok(()),
             removed => removed,
@@ -279,6 +291,9 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.mark_failed();
+        }
         if !matches!(self.state(), RegistrationState::Ended(_)) {
             let _guard = self.shared.client.lifecycle.guard();
             drop(self.end());
@@ -305,7 +320,7 @@ impl RegistrationShared {
         let call = call.query("ttl", Span::from(self.ttl).to_string());
 
         // A cancelled earlier registration must not arrive later and replace this one.
-        wait_for_pending_cleanups(&self.client, &call).await;
+        wait_for_pending_cleanups(&self.client, &call.path).await;
         let shared = Arc::clone(self);
         let remove = move |response: &ApiResponse| {
             Some(shared.deregister_task(response.json::<coracle_api::InstanceInfo>().ok()?.generation))
@@ -337,13 +352,18 @@ impl RegistrationShared {
 
     fn deregister_task(&self, generation: u64) -> CleanupTask {
         let call = ApiCall::write(Method::DELETE, self.path()).query("generation", generation.to_string());
-        CleanupTask::new(&self.client, call, RetryLimit::For(self.ttl))
+        CleanupTask::new(
+            &self.client,
+            call.flag("failed", self.has_failed.load(Relaxed)),
+            RetryLimit::For(self.ttl),
+        )
     }
 
-    fn renew_call(&self, updates: &InstanceUpdates) -> ApiCall {
+    fn update_call(&self, updates: &InstanceUpdates) -> ApiCall {
         let generation = *lock(&self.generation);
-        // Renewals are idempotent. A new idempotency key for each would fill the server's store of results.
+        // Updates are idempotent. A new idempotency key for each would fill the server's store of results.
         ApiCall::new(Method::POST, self.path() + "/renew")
+            .repeatable()
             .query("generation", generation.to_string())
             .query_some("status", updates.status.map(Status::as_str))
             .query_some("note", updates.note.as_deref())

@@ -47,7 +47,13 @@ impl Topic {
     /// Prepares to publish a message. Await the result to send it. A successful response means that it is committed.
     pub fn publish(&self, value: impl Into<Value>) -> Publish {
         let item = PublishItem { key: None, ttl: None, headers: BTreeMap::new(), value: value.into() };
-        Publish { topic: self.clone(), item, expect_last_seq: None, fences: Vec::new() }
+        Publish {
+            topic: self.clone(),
+            item,
+            expect_last_seq: None,
+            fences: Vec::new(),
+            idempotency_key: None,
+        }
     }
 
     /// Like [`Self::publish`], with a value that is serialized as JSON.
@@ -142,6 +148,7 @@ pub struct Publish {
     item: PublishItem,
     expect_last_seq: Option<u64>,
     fences: Vec<Fence>,
+    idempotency_key: Option<String>,
 }
 
 impl Publish {
@@ -176,9 +183,17 @@ impl Publish {
         self
     }
 
+    /// Gives the publish your own idempotency key, so that a restarted process can repeat it without a second message. The
+    /// cluster remembers a key for an hour, and rejects it with `idempotency_key_reused` for a different request.
+    pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
+        self.idempotency_key = Some(key.into());
+        self
+    }
+
     fn call(&self) -> ApiCall {
         let PublishItem { key, ttl, headers, value } = &self.item;
         let mut call = ApiCall::write(Method::POST, self.topic.path("/messages"))
+            .own_key(self.idempotency_key.as_deref())
             .query_some("key", key.as_deref())
             .query_some("ttl", *ttl)
             .query_some("expect_last_seq", self.expect_last_seq)

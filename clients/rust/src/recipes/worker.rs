@@ -41,8 +41,8 @@ use crate::{Error, Nack, Queue, Session, Subscription};
 const MAX_BATCH: usize = 100;
 /// The redelivery delay after a handler has found the quota or a disk full.
 const NO_SPACE_DELAY: Duration = Duration::from_secs(5);
-/// How much longer than one attempt a worker that ends waits for its last requests, so that each can be retried.
-const SETTLE_MARGIN: Duration = Duration::from_secs(2);
+/// How long a worker that ends waits for its last requests.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 
@@ -274,15 +274,16 @@ impl<M> Worker<M> {
     /// Waits for the requests that the cancelled receive and handlers have left in the background, or warns.
     async fn wait_until_settled(&self, acks_finished: impl Future<Output = ()>) {
         let client = &self.source.client;
+        let _stopping = client.transport.hurry.start();
         let settled = async {
             // In this order, because each step can add cleanup tasks to a later one.
             acks_finished.await;
             for verb in ["receive", "ack", "nack"] {
-                client.pending_cleanups.earlier_finished(&self.source.write_call(verb)).await;
+                client.pending_cleanups.earlier_finished(&self.source.write_call(verb).path).await;
             }
         };
 
-        let limit = client.transport.attempt_timeout.saturating_add(SETTLE_MARGIN).min(client.deadline());
+        let limit = SETTLE_TIMEOUT.min(client.deadline());
         if tokio::time::timeout(limit, settled).await.is_err() {
             client.warnings.report(&format!(
                 "a worker has ended before its last acks, requeues or receive were confirmed, so messages may stay in \
@@ -351,6 +352,7 @@ impl<M> Worker<M> {
             }
         };
 
+        let _stopping = self.source.client.transport.hurry.start();
         acks.close();
         // Only closing the session withdraws the receive for certain, and that can end the open deliveries. Until then
         // the receive continues, and dropping its deliveries requeues them.

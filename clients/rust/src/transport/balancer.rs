@@ -16,14 +16,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Routes;
-use super::liveness::{PROBE_INTERVAL, PROBE_TIMEOUT, SEARCH_INTERVAL, probe};
+use super::liveness::{SEARCH_INTERVAL, probe};
 
 /// How long attempts need proven connections after the last sign of a silent node.
 const PROOF_PERIOD: Duration = Duration::from_secs(30);
 /// A pool closes a connection that is idle for longer, and would replace it with an unproven one.
 const PROOF_LIFETIME: Duration = Duration::from_secs(8);
-/// Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node.
-const MAX_PROBES: usize = 512;
+/// How long a probe on a new connection may take.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How many new connections may look for a node that responds.
 const SEARCH_WIDTH: u32 = 8;
 /// A search this soon after another means that the URL is slow or down as a whole.
@@ -168,25 +168,24 @@ impl Routes {
         }
     }
 
-    /// Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it.
+    /// Probes a new connection. The probe outlasts the attempt that needed it.
     pub(super) fn start_probe(self: &Arc<Self>, skipped: usize) {
         let mut balancer = self.balancer();
         balancer.probes.retain(|probe| !probe.is_finished());
-        if balancer.probes.len() < MAX_PROBES {
-            let routes = Arc::clone(self);
-            balancer.probes.push(tokio::spawn(async move {
-                let began = Some(Instant::now());
-                routes.prove(routes.new_connection(skipped), PROBE_TIMEOUT).await;
 
-                let mut balancer = routes.balancer();
-                balancer.probed = balancer.probed.max(began);
-            }));
-        }
+        let routes = Arc::clone(self);
+        balancer.probes.push(tokio::spawn(async move {
+            let began = Some(Instant::now());
+            routes.prove(routes.new_connection(skipped), PROBE_TIMEOUT).await;
+
+            let mut balancer = routes.balancer();
+            balancer.probed = balancer.probed.max(began);
+        }));
     }
 
     /// Returns whether there is an idle connection that responds to a probe.
     pub(super) async fn probe_idle(&self) -> bool {
-        self.prove(self.next_idle().now_or_never(), PROBE_INTERVAL).await == Some(true)
+        self.prove(self.next_idle().now_or_never(), self.probe_interval()).await == Some(true)
     }
 
     async fn prove(&self, connection: Option<Connection>, limit: Duration) -> Option<bool> {

@@ -140,7 +140,8 @@ fn shared_call(calls: &[&ApiCall]) -> Result<ApiCall, Error> {
     ApiCall::new(Method::POST, format!("{object}/combined")).json(&body)
 }
 
-fn own_attempt(shared: &ApiResponse, result: CombinedResult) -> Attempt {
+/// Returns the outcome that a part of a shared request would have had alone.
+pub(crate) fn own_attempt(shared: &ApiResponse, result: CombinedResult) -> Attempt {
     let body = Box::<str>::from(result.body).into_boxed_bytes();
     match StatusCode::from_u16(result.status) {
         Ok(status) if status.is_success() => {

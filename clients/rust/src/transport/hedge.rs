@@ -2,60 +2,81 @@
 //!
 //! An unresponsive node cannot be distinguished from a slow one. Waiting for it would use up the TTL, but aborting each
 //! attempt early would never succeed on a cluster that is slow everywhere. So earlier attempts continue, and the first
-//! response wins.
+//! success wins.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
-use super::{ApiResponse, AttemptError, Transport};
+use super::{Attempt, Transport};
 use crate::Error;
 use crate::call::ApiCall;
 
-/// The number of attempts that start within the second third of the TTL. In the last third, a holder stops its work.
-const MAX_ATTEMPTS: u32 = 4;
+/// The pause before a hedge while the cluster responds quickly.
+const USUAL_DELAY: Duration = Duration::from_secs(1);
 
-/// The minimum delay between attempts, because a healthy node can take this long however short the TTL is.
-const MIN_HEDGE_DELAY: Duration = Duration::from_millis(250);
+/// Limits a renewal with all its hedges, whose growing pauses would delay other renewals.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long the last response to a kind of request took.
+#[derive(Debug, Default)]
+pub(crate) struct ResponseTime(Mutex<Duration>);
+
+impl ResponseTime {
+    pub(super) fn set(&self, took: Duration) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = took;
+    }
+
+    /// Returns how long to wait for the next response. Repeating a request sooner would only add to a slow cluster's
+    /// load.
+    pub(super) fn patience(&self) -> Duration {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) * 2
+    }
+}
 
 impl Transport {
-    /// Sends a renewal for an object that lasts for `ttl`. Fails once all started attempts have failed, at most after
-    /// `timeout`.
+    /// Sends a renewal for objects that last for at least `ttl`. Fails once no attempt is open.
     pub(crate) async fn send_hedged(
         &self,
         call: &ApiCall,
         ttl: Duration,
-        timeout: Duration,
-    ) -> Result<Result<ApiResponse, AttemptError>, Error> {
-        let hedge_delay = (ttl / 3 / MAX_ATTEMPTS).max(MIN_HEDGE_DELAY);
-        let mut route = self.routes.in_use();
-        let mut next = Instant::now() + hedge_delay;
-        let mut attempts = FuturesUnordered::from_iter([self.send_once(call, timeout)]);
-        let mut begun = 1;
+        last_response: &ResponseTime,
+    ) -> Result<Attempt, Error> {
+        let end = Instant::now() + ttl.min(TIMEOUT);
+        let delay = USUAL_DELAY.min(ttl / 12).max(last_response.patience().min(ttl / 2));
+        let attempt = |route, sent: Instant| async move {
+            (route, sent, self.send_once(call, end.saturating_duration_since(sent)).await)
+        };
 
+        let mut route = self.routes.in_use();
+        let mut last_sent = Instant::now();
+        let mut open = FuturesUnordered::from_iter([attempt(route, last_sent)]);
         loop {
-            let left = timeout.saturating_sub(hedge_delay * begun);
-            let successes = self.renewal_turns.successes.load(Relaxed);
+            // While a member is silent, a proxy may choose it for any request.
+            let doublings = if self.routes.balancer().needs_proof() { 0 } else { open.len() - 1 };
+            let hedge_at = last_sent + delay * (1 << doublings.min(8));
+
             tokio::select! {
                 biased;
-                Some(result) = attempts.next() => {
-                    self.renewal_turns.successes.fetch_add(matches!(result, Ok(Ok(_))).into(), Relaxed);
-                    let may_pass = matches!(&result, Ok(Err(failure)) if failure.retry().0);
-                    if !may_pass || attempts.is_empty() {
-                        return result;
+                Some((route, sent, result)) = open.next() => match result {
+                    Ok(Ok(response)) => {
+                        last_response.set(sent.elapsed());
+                        self.routes.last_response.set(sent.elapsed());
+                        if !open.is_empty() {
+                            self.routes.return_to(route);
+                        }
+                        return Ok(Ok(response));
                     }
-                }
-                () = sleep_until(next), if begun < MAX_ATTEMPTS && left >= hedge_delay => {
-                    // A failover closes all connections. Far from the cluster, each new one would cause the next.
-                    if self.renewal_turns.successes.load(Relaxed) == successes {
-                        self.routes.fail_over(route);
-                    }
+                    Ok(Err(failure)) if failure.retry().0 && !open.is_empty() => {}
+                    failed => return failed,
+                },
+                () = sleep_until(hedge_at), if hedge_at < end => {
+                    self.routes.fail_over(route);
                     route = self.routes.in_use();
-                    next = Instant::now() + hedge_delay;
-                    begun += 1;
-                    attempts.push(self.send_once(call, left));
+                    last_sent = Instant::now();
+                    open.push(attempt(route, last_sent));
                 }
             }
         }

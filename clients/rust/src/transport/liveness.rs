@@ -16,11 +16,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{ClusterAffinity, Route, Routes, Transport};
 
-/// How long a node with open requests may be quiet before it is probed, and how long that probe may take before the other
-/// nodes are probed too.
+/// The probe interval while the cluster responds quickly.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait for any node to respond to its probe, before starting over.
-pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long the other nodes have to respond to their probes.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lets responses that arrive together count together, as after a pause of this process.
 const VERDICT_DELAY: Duration = Duration::from_millis(200);
 /// Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took.
@@ -168,11 +167,13 @@ impl Monitor {
             let idle = node.idle.notified();
             let Some(due) = self.next_probe() else { return };
             if due > Instant::now() {
-                sleep_until(due).await;
+                // The interval can shrink meanwhile.
+                sleep_until(due.min(Instant::now() + PROBE_INTERVAL)).await;
                 continue;
             }
 
             let started = Instant::now();
+            let interval = self.routes.probe_interval();
             if self.routes.balancer().needs_proof() {
                 // This needs no verdict, because a response reports a further silent member.
                 if self.routes.probe_idle().await {
@@ -181,7 +182,7 @@ impl Monitor {
                     self.routes.start_probe(skipped);
                     skipped += 1;
                 }
-                sleep_until(started + PROBE_INTERVAL).await;
+                sleep_until(started + interval).await;
                 continue;
             }
 
@@ -190,7 +191,7 @@ impl Monitor {
             let Some(pool) = &own_pool else { return };
             let verdict = tokio::select! {
                 () = idle => continue,
-                verdict = timeout(PROBE_TIMEOUT, self.judge(pool)) => verdict,
+                verdict = timeout(interval + SEARCH_TIMEOUT, self.judge(pool, interval)) => verdict,
             };
 
             self.routes.act_on_report();
@@ -215,15 +216,15 @@ impl Monitor {
         let mut activity = self.node.activity();
         self.is_running = activity.open_requests > 0;
         activity.is_monitored = self.is_running;
-        self.is_running.then(|| activity.quiet_since + PROBE_INTERVAL)
+        self.is_running.then(|| activity.quiet_since + self.routes.probe_interval())
     }
 
     /// Returns an endpoint that responds although this node does not, with the connection that reached it.
-    async fn judge(&self, pool: &reqwest::Client) -> Option<(usize, reqwest::Client)> {
+    async fn judge(&self, pool: &reqwest::Client, patience: Duration) -> Option<(usize, reqwest::Client)> {
         let started = Instant::now();
         let is_heard = || self.node.was_heard_since(started);
         let alternative = async {
-            sleep(PROBE_INTERVAL).await;
+            sleep(patience).await;
             if is_heard() {
                 return None;
             }
@@ -235,6 +236,7 @@ impl Monitor {
             biased;
             Some((_, headers)) = probe(pool, self.routes.endpoint(self.node.route)) => {
                 self.routes.record_report(&headers);
+                self.routes.last_response.set(started.elapsed());
                 self.node.note_heard();
                 None
             }

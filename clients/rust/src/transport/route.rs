@@ -19,7 +19,8 @@ use crate::Error;
 use crate::call::ApiCall;
 use crate::transport::balancer::Balancer;
 use crate::transport::dns::{DnsResolver, RotatedResolver};
-use crate::transport::liveness::Liveness;
+use crate::transport::hedge::ResponseTime;
+use crate::transport::liveness::{Liveness, PROBE_INTERVAL};
 use crate::transport::tls::ReloadableTls;
 
 /// How long an endpoint may leave abandoned attempts without any response before the client leaves it.
@@ -43,6 +44,15 @@ impl Route {
     pub(super) fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
     }
+
+    /// Returns the next route to the endpoint with this index.
+    fn next_at(self, index: usize, endpoints: usize) -> Self {
+        let mut route = self.next();
+        while route.index(endpoints) != index {
+            route = route.next();
+        }
+        route
+    }
 }
 
 /// A client's endpoints, and the connection pools of the current route.
@@ -56,6 +66,8 @@ pub(crate) struct Routes {
     /// The endpoint that was last judged silent, and when.
     last_silent: Mutex<Option<(usize, Instant)>>,
     balancer: Mutex<Balancer>,
+    /// How long the last probe or renewal took.
+    pub(super) last_response: ResponseTime,
     /// Has a permit for each connection that was offered to the balancer, so that attempts get them in turn.
     pub(super) offers: Semaphore,
 }
@@ -129,6 +141,7 @@ impl Routes {
             current: Mutex::default(),
             last_silent: Mutex::default(),
             balancer: Mutex::default(),
+            last_response: ResponseTime::default(),
             offers: Semaphore::new(0),
         }
     }
@@ -231,12 +244,25 @@ impl Routes {
         *self.last_silent() = Some((silent.index(count), Instant::now()));
         let mut current = self.current();
         if current.route.index(count) == silent.index(count) {
-            let mut route = current.route.next();
-            while route.index(count) != responsive {
-                route = route.next();
-            }
+            let route = current.route.next_at(responsive, count);
             *current = CurrentRoute { calls: Some(pool), ..CurrentRoute::new(route, route.0 / count) };
         }
+    }
+
+    /// Moves back to the endpoint of an earlier route, which has turned out to respond first.
+    pub(super) fn return_to(&self, earlier: Route) {
+        let count = self.endpoints.len();
+        let mut current = self.current();
+        if current.route.index(count) != earlier.index(count) {
+            *current =
+                CurrentRoute::new(current.route.next_at(earlier.index(count), count), earlier.0 / count);
+        }
+    }
+
+    /// Returns how long a node with open requests may be quiet before it is probed, and how long that probe may take
+    /// before the other nodes are probed too.
+    pub(super) fn probe_interval(&self) -> Duration {
+        PROBE_INTERVAL.max(self.last_response.patience())
     }
 
     /// Returns what is known about a route's node. Requests on the current route share it.

@@ -121,7 +121,7 @@ async fn a_rotation_whose_response_is_lost_is_confirmed_with_the_new_secret() {
 }
 
 #[tokio::test]
-async fn session_whose_renewal_is_denied_stays_valid_until_its_deadline_without_retries() {
+async fn session_whose_renewal_is_denied_stays_valid_and_is_renewed_until_its_deadline() {
     let session =
         format!(r#"{{"id":"{ID}","ttl":"3s","valid_for":"3s","state":"active","holds":[],"revision":1}}"#);
     let server = Fake::start(move |request| {
@@ -134,12 +134,11 @@ async fn session_whose_renewal_is_denied_stays_valid_until_its_deadline_without_
     .await;
     let before = Instant::now();
     let session = builder(&server).build().unwrap().session().open().await.unwrap();
-    session.report(1, None);
     assert_eq!(session.refused().await, LossReason::Forbidden);
     assert_ne!(session.state(), SessionState::Active);
     assert_eq!(session.lost().await, LossReason::Forbidden);
     assert!(before.elapsed() >= Duration::from_millis(2900));
-    assert_eq!(server.lines().iter().filter(|line| line.contains("/renew")).count(), 1);
+    assert!(server.lines().iter().filter(|line| line.contains("/renew")).count() > 2);
 }
 
 #[tokio::test]

@@ -58,9 +58,10 @@ fn of(server: &Fake, verb: &str) -> Vec<Request> {
 #[tokio::test]
 async fn wait_for_permits_continues_on_another_node() {
     let script = |n| match n {
-        0 => waiting(),
-        1 => Reply::Cut,
-        2 => Reply::problem(ErrorCode::NoLeader),
+        0 => Reply::problem(ErrorCode::PermitsExhausted),
+        1 => waiting(),
+        2 => Reply::Cut,
+        3 => Reply::problem(ErrorCode::NoLeader),
         _ => permits(),
     };
     let server = Fake::start(server(renewed, script)).await;
@@ -74,7 +75,7 @@ async fn wait_for_permits_continues_on_another_node() {
         .await
         .unwrap();
     assert_eq!((permits.token(), permits.fence().to_string().as_str()), (811, "semaphores/gpu; token=811"));
-    let requests = of(&server, "/acquire");
+    let requests = of(&server, "/acquire?session");
     let expected = format!("/v1/semaphores/gpu/acquire?session={ID}&wait=10s&keep=true&permits=2&limit=5");
     assert!(requests.len() >= 4, "{requests:?}");
     assert!(requests.iter().all(|request| request.target == expected), "{requests:?}");
@@ -145,7 +146,7 @@ async fn held(election: bool, renew: impl FnMut() -> Reply + Send + 'static) -> 
     let server = Fake::start(server(renew, move |_| if election { elected() } else { permits() })).await;
     let client = client(&[&server.url]);
     let claim = if election { client.election("x").campaign("a") } else { client.semaphore("x").permits(2) };
-    let guard = claim.acquire().await.unwrap();
+    let guard = claim.session_name("named").acquire().await.unwrap();
     (server, guard)
 }
 
@@ -182,8 +183,7 @@ async fn lost_lock_does_not_affect_a_semaphore_with_the_same_name_and_token() {
         count.fetch_add(1, Ordering::Relaxed);
         let lost = r#"[{"family":"locks","name":"x","token":811,"reason":"broken","revision":820}]"#;
         let holds = r#"[{"family":"semaphores","name":"x","token":811}]"#;
-        Reply::json(200, format!(r#"{{"valid_for":"900ms","holds":{holds},"lost":{lost}}}"#))
-            .header("coracle-revision", "900")
+        Reply::json(200, format!(r#"{{"valid_for":"900ms","holds":{holds},"lost":{lost},"revision":900}}"#))
     };
     let (_server, permits) = held(false, renew).await;
     wait::until("two renewals are reported", async || notifications.load(Ordering::Relaxed) >= 2).await;
@@ -197,7 +197,7 @@ async fn a_hold_that_is_missing_is_lost_although_its_token_is_ahead_of_the_revis
         let body = format!(r#"{{"session":"{ID}","token":2000,"valid_for":"900ms","permits":1}}"#);
         Reply::json(200, body).header("coracle-revision", "811")
     };
-    let renew = || Reply::json(200, r#"{"valid_for":"900ms","holds":[]}"#).header("coracle-revision", "900");
+    let renew = || Reply::json(200, r#"{"valid_for":"900ms","holds":[],"revision":900}"#);
     let server = Fake::start(server(renew, granted)).await;
     let permits = client(&[&server.url]).semaphore("x").acquire().await.unwrap();
     let reason = tokio::time::timeout(TIMEOUT, permits.lost()).await.expect("it is told");

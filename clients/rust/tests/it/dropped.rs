@@ -27,6 +27,7 @@ pub async fn start(mut script: impl FnMut(&Request) -> Option<Reply> + Send + 's
 
 fn granted(request: &Request) -> Reply {
     let session = format!(r#"{{"id":"{ID}","ttl":"10m","valid_for":"10m","revision":1}}"#);
+    let grant = format!(r#"{{"token":811,"session":"{ID}","valid_for":"10m"}}"#);
     let body = match request.target.split('/').nth(2) {
         Some("sessions") => &session,
         Some("services") => {
@@ -35,7 +36,7 @@ fn granted(request: &Request) -> Reply {
         Some("queues") => {
             r#"{"items":[{"id":"7-0","receipt":"r","value":"x","content_type":"text/plain","deliveries":1,"sent":"2026-11-22T05:40:11Z"}],"revision":9}"#
         }
-        _ => r#"{"token":811}"#,
+        _ => &grant,
     };
     Reply::json(200, body)
 }
@@ -73,12 +74,15 @@ async fn dropped_claim_is_released_by_its_name() {
 }
 
 #[tokio::test]
-async fn a_name_that_was_not_recorded_is_not_released() {
-    for is_old in [true, false] {
-        let (server, client) = start(move |request| is_old.then(|| granted(request))).await;
-        client.lock("x").acquire().await.unwrap().release().await.unwrap();
-        assert_eq!(request(&server, "token=811").await.header(NAME).is_none(), is_old);
-    }
+async fn a_registration_that_is_dropped_in_a_panic_has_failed() {
+    let (server, client) = start(|_| None).await;
+    let registration = client.service("s").register(Instance::new("h", 80).id("a")).await.unwrap();
+    let serve = async move {
+        let _registration = registration;
+        panic!("the service has crashed");
+    };
+    tokio::spawn(serve).await.unwrap_err();
+    request(&server, "DELETE /v1/services/s/instances/a?generation=7&failed=true").await;
 }
 
 #[tokio::test]
@@ -133,24 +137,6 @@ async fn dropped_call_releases_its_resource_when_the_response_arrives() {
     request(&server, "DELETE /v1/services/s/instances/a?generation=7").await;
     assert!(client.queue("q").receive().into_future().now_or_never().is_none());
     assert_eq!(request(&server, "/nack?delay=0s&count=false").await.body, br#"{"receipts":["r"]}"#);
-}
-
-#[tokio::test]
-async fn release_omits_the_claim_name_if_any_response_lacked_it() {
-    for old_step in [Some(0), Some(1), Some(2), None] {
-        let mut steps = 0..;
-        let (server, client) = start(move |request| {
-            let step = request.target.contains("/acquire").then(|| steps.next())?;
-            let waiting = format!(r#"{{"session":"{ID}","position":1,"blockers":[],"valid_for":"10m"}}"#);
-            let reply = if step < Some(2) { Reply::json(202, waiting) } else { granted(request) };
-            Some(if step == old_step { reply } else { reply.header(NAME, request.header(NAME).unwrap()) })
-        })
-        .await;
-        client.lock("x").wait(Duration::MAX).acquire().await.unwrap().release().await.unwrap();
-        let first = request(&server, "/acquire").await;
-        let release = request(&server, "token=811").await;
-        assert_eq!(release.header(NAME), first.header(NAME).filter(|_| old_step.is_none()), "{old_step:?}");
-    }
 }
 
 #[tokio::test]

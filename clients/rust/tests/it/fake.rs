@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
+use coracle_client::api::Renewals;
 use coracle_test_support::{clock, openapi};
 use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -164,14 +165,19 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     seen: Arc<Mutex<Vec<Request>>>,
 ) -> Option<()> {
     let mut stream = BufReader::new(stream);
+    let answer = |request: &Request| {
+        seen.lock().unwrap().push(request.clone());
+        (script.lock().unwrap())(request)
+    };
     loop {
         let request = read_request(&mut stream).await?;
         // The client's probes depend on timing, so they are not part of a script. The conformance suite tests them.
         let reply = if request.target == "/livez" {
             Reply::json(200, "ok")
+        } else if request.target == "/v1/renewals" {
+            renew_each(&request, answer)
         } else {
-            seen.lock().unwrap().push(request.clone());
-            (script.lock().unwrap())(&request)
+            answer(&request)
         };
         match reply {
             Reply::Cut => return None,
@@ -203,6 +209,34 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             }
         }
     }
+}
+
+/// Shows each item of a request for several renewals to the script as its single renewal.
+fn renew_each(request: &Request, answer: impl Fn(&Request) -> Reply) -> Reply {
+    let Renewals { sessions, instances, .. } = serde_json::from_slice(&request.body).unwrap();
+    let sessions = sessions.iter().map(|it| match it.after {
+        0 => format!("/v1/sessions/{}/renew", it.id),
+        after => format!("/v1/sessions/{}/renew?after={after}", it.id),
+    });
+    let instances = instances.iter().map(|it| {
+        let service = it.service.replace('/', "%2F");
+        format!("/v1/services/{service}/instances/{}/renew?generation={}", it.id, it.generation.unwrap())
+    });
+
+    let mut lists = Vec::new();
+    for targets in [sessions.collect::<Vec<_>>(), instances.collect()] {
+        let mut results = Vec::new();
+        for target in targets {
+            match answer(&Request { target, body: Vec::new(), ..request.clone() }) {
+                Reply::Full { status, body, .. } => {
+                    results.push(format!(r#"{{"status":{status},"body":{body}}}"#));
+                }
+                failure => return failure,
+            }
+        }
+        lists.push(results.join(","));
+    }
+    Reply::json(200, format!(r#"{{"sessions":[{}],"instances":[{}]}}"#, lists[0], lists[1]))
 }
 
 async fn read_request<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> Option<Request> {

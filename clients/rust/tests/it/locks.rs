@@ -58,12 +58,19 @@ async fn lock_is_acquired_and_released_with_a_private_session() {
     assert_eq!(
         without_renewals(&server),
         [
-            "POST /v1/sessions".to_owned(),
-            format!("POST /v1/locks/a%2Fb/acquire?session={ID}&wait=0s&owner=ci%207"),
+            "POST /v1/locks/a%2Fb/acquire?ttl=15s&owner=ci%207".to_owned(),
             format!("POST /v1/locks/a%2Fb/release?session={ID}&token=811"),
-            format!("DELETE /v1/sessions/{ID}"),
         ]
     );
+}
+
+#[tokio::test]
+async fn a_private_session_is_closed_if_the_caller_has_had_access_to_it() {
+    let server = Fake::start(locks(renewed, acquired)).await;
+    let lock = client(&[&server.url]).lock("x").acquire().await.unwrap();
+    assert_eq!(lock.session().id(), lock.session_id());
+    lock.release().await.unwrap();
+    assert_eq!(without_renewals(&server).last().unwrap(), &format!("DELETE /v1/sessions/{ID}"));
 }
 
 #[tokio::test]
@@ -89,8 +96,9 @@ async fn lock_wait_continues_on_another_node() {
     let count = Arc::new(AtomicUsize::new(0));
     let step = Arc::clone(&count);
     let server = Fake::start(locks(renewed, move || match step.fetch_add(1, Ordering::Relaxed) {
-        0 => waiting(),
-        1 => Reply::Cut,
+        0 => Reply::problem(ErrorCode::LockHeld),
+        1 => waiting(),
+        2 => Reply::Cut,
         _ => acquired(),
     }))
     .await;
@@ -106,7 +114,7 @@ async fn lock_wait_continues_on_another_node() {
         .unwrap();
     assert_eq!(lock.token(), 811);
     assert_eq!(*positions.lock().unwrap(), [2]);
-    let acquires: Vec<_> = server.lines().into_iter().filter(|l| l.contains("/acquire")).collect();
+    let acquires: Vec<_> = server.lines().into_iter().filter(|l| l.contains("/acquire")).skip(1).collect();
     assert!(acquires.len() >= 3);
     assert!(acquires.iter().all(|l| l.contains(&format!("session={ID}&wait=10s&keep=true"))), "{acquires:?}");
 }
@@ -127,7 +135,7 @@ async fn acquire_without_wait_fails_if_the_lock_is_held() {
     let server = Fake::start(locks(renewed, || Reply::problem(ErrorCode::LockHeld))).await;
     let error = client(&[&server.url]).lock("x").acquire().await.unwrap_err();
     assert_eq!(error.error_code(), Some(ErrorCode::LockHeld));
-    assert_eq!(without_renewals(&server).last().unwrap(), &format!("DELETE /v1/sessions/{ID}"));
+    assert_eq!(server.lines().len(), 1);
 }
 
 #[tokio::test]
@@ -149,7 +157,7 @@ async fn run_until_lost(renew: impl FnMut() -> Reply + Send + 'static) -> (Error
         }
     }
     let server = Fake::start(locks(renew, acquired)).await;
-    let lock = client(&[&server.url]).lock("x").acquire().await.unwrap();
+    let lock = client(&[&server.url]).lock("x").session_name("named").acquire().await.unwrap();
     let cancelled = Arc::new(AtomicBool::new(false));
     let witness = Cancelled(Arc::clone(&cancelled));
     let block = lock.run(|_| async move {
@@ -181,8 +189,7 @@ async fn a_block_is_cancelled_when_the_lock_is_lost() {
     let mut revision = 808;
     let renew = move || {
         revision += 2;
-        Reply::json(200, r#"{"valid_for":"900ms","holds":[]}"#)
-            .header("coracle-revision", &revision.to_string())
+        Reply::json(200, format!(r#"{{"valid_for":"900ms","holds":[],"revision":{revision}}}"#))
     };
     let start = tokio::time::Instant::now();
     let (error, cancelled) = run_until_lost(renew).await;
@@ -192,12 +199,18 @@ async fn a_block_is_cancelled_when_the_lock_is_lost() {
 }
 
 #[tokio::test]
-async fn a_renewal_that_shows_the_hold_keeps_it() {
-    let held =
-        r#"{"valid_for":"900ms","holds":[{"family":"locks","name":"x","token":811,"mode":"exclusive"}]}"#;
-    let renew = move || Reply::json(200, held).header("coracle-revision", "900");
-    let server = Fake::start(locks(renew, acquired)).await;
+async fn the_early_end_of_a_private_session_means_that_its_lock_was_revoked() {
+    let server = Fake::start(locks(|| Reply::problem(ErrorCode::SessionExpired), acquired)).await;
     let lock = client(&[&server.url]).lock("x").acquire().await.unwrap();
+    assert_eq!(lock.lost().await, LossReason::Revoked);
+}
+
+#[tokio::test]
+async fn a_renewal_that_shows_the_hold_keeps_it() {
+    let held = r#"{"valid_for":"900ms","holds":[{"family":"locks","name":"x","token":811,"mode":"exclusive"}],"revision":900}"#;
+    let renew = move || Reply::json(200, held);
+    let server = Fake::start(locks(renew, acquired)).await;
+    let lock = client(&[&server.url]).lock("x").ttl(Duration::from_millis(900)).acquire().await.unwrap();
     tokio::time::sleep(Duration::from_millis(800)).await;
     lock.check().unwrap();
 }

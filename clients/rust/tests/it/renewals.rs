@@ -1,4 +1,4 @@
-//! Tests hedged renewals: if a node does not respond, another is tried while the first attempt continues.
+//! Tests that renewals outlast a silent node and a blocked runtime.
 
 use std::time::Duration;
 
@@ -63,4 +63,17 @@ async fn a_silent_node_does_not_cost_a_job() {
         reason = job.lost() => panic!("lost: {reason:?}"),
         () = renewed => {}
     }
+}
+
+#[test]
+fn a_blocked_runtime_does_not_cost_a_session() {
+    let server_runtime = tokio::runtime::Runtime::new().unwrap();
+    let server = server_runtime.block_on(Fake::start_in_real_time(answer));
+    let client = Coracle::builder().endpoints([&server.url]).build().unwrap();
+
+    let application = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let session = application.block_on(client.session().open()).unwrap();
+    // Nothing drives the application's runtime from here on. The fourth renewal is due after the first TTL.
+    server_runtime.block_on(wait::for_count("requests", 5, || server.seen().len()));
+    assert_eq!(session.state(), SessionState::Active);
 }

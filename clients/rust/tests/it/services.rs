@@ -68,9 +68,10 @@ async fn registration_is_renewed_and_deregistered() {
     registration.deregister().await.unwrap();
     let lines = server.lines();
     assert_eq!(lines[0], "PUT /v1/services/we%2Fb/instances/a?ttl=600ms");
-    assert_eq!(lines[1], "POST /v1/services/we%2Fb/instances/a/renew?generation=1&load=0.255");
-    assert_eq!(lines[2], "POST /v1/services/we%2Fb/instances/a/renew?generation=1");
-    assert_eq!(lines[3], "POST /v1/services/we%2Fb/instances/a/renew?generation=1&status=warning");
+    let renewal = "POST /v1/services/we%2Fb/instances/a/renew?generation=1";
+    assert_eq!(lines[1], renewal);
+    assert_eq!(lines[2], format!("{renewal}&load=0.255"));
+    assert!(lines.contains(&format!("{renewal}&status=warning")), "{lines:?}");
     assert_eq!(lines.last().unwrap(), "DELETE /v1/services/we%2Fb/instances/a?generation=1");
 }
 
@@ -110,7 +111,8 @@ async fn failed_renewals_are_retried_before_the_registration_expires() {
 async fn lost_instance_is_registered_again_with_its_latest_state() {
     for (status, code) in [(410, "session_expired"), (404, "instance_not_found")] {
         let server = Fake::start(service(move |n| match n {
-            1 => problem(status, code, ""),
+            // The first renewal is followed by the update.
+            2 => problem(status, code, ""),
             _ => renewed("warning", ""),
         }))
         .await;

@@ -60,7 +60,7 @@ async fn session_renews_every_third_of_its_ttl_and_closes() {
     let reported = || server.seen().iter().any(|r| r.body == br#"{"progress":{"percent":40,"note":"half"}}"#);
     wait::within("the progress is reported at once", Duration::from_millis(250), async || reported()).await;
     session.close().await.unwrap();
-    assert_eq!(server.lines().last().unwrap(), &format!("DELETE /v1/sessions/{ID}"));
+    assert!(server.lines().contains(&format!("DELETE /v1/sessions/{ID}")));
 }
 
 #[tokio::test]

@@ -130,7 +130,7 @@ async fn a_stopping_worker_warns_of_a_call_that_is_never_answered() {
         let setup = Setup::start(move |verb, _| (verb == verb_of(call)).then_some(Reply::Hang)).await;
         setup.stop_worker_during(call).await;
 
-        setup.assert_one_warning("from=/v1/queues/mail after=8s");
+        setup.assert_one_warning("from=/v1/queues/mail after=5s");
     }
 }
 

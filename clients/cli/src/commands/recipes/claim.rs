@@ -19,7 +19,7 @@ use crate::support::exit::{CLAIM_LOST, CONDITION_FAILED, Failure, INTERRUPTED, W
 
 /// How long to try to release a claim after its command exits. This allows for a leader election, and for the retry
 /// of an unanswered attempt, whose response shows whether the claim was lost. Otherwise the claim expires with its TTL.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The release timeout for a claim that is almost certainly lost. Releasing it only spares the next waiter some time.
 const RELEASE_LOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to search the history for the reason of a break.
@@ -118,8 +118,9 @@ async fn hold_once(
 ) -> Result<HoldEnd, Failure> {
     let grace = grace_period(args.grace, args.ttl)?;
     let wait = args.wait.map_or(Duration::MAX, Duration::from);
+    // A named session outlasts a break of its claim, and the command can attach more to it.
     let acquire = match &args.owner {
-        Some(owner) => acquire.owner(owner.clone()),
+        Some(owner) => acquire.owner(owner.clone()).session_name(owner.clone()),
         None => acquire.owner(default_owner()).session_name(default_session_name("")),
     };
     let acquire = acquire.ttl(args.ttl.into()).wait(wait);
@@ -269,7 +270,7 @@ async fn release(guard: ClaimGuard) -> Result<(), Error> {
 
     let grant = Grant::of(&guard);
     let session = guard.session().clone();
-    let cause = match tokio::time::timeout(limit, guard.release()).await {
+    let cause = match tokio::time::timeout(limit, guard.release_quickly()).await {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(lost @ (Error::ClaimLost { .. } | Error::SessionLost(_)))) => return Err(lost),
         Ok(Err(error)) => error.to_string(),

@@ -23,6 +23,7 @@ pub struct SendMessage {
     generation: Option<u64>,
     replaces: bool,
     fences: Vec<Fence>,
+    idempotency_key: Option<String>,
 }
 
 impl SendMessage {
@@ -35,6 +36,7 @@ impl SendMessage {
             generation: None,
             replaces: false,
             fences: Vec::new(),
+            idempotency_key: None,
         }
     }
 
@@ -114,11 +116,19 @@ impl SendMessage {
         self
     }
 
+    /// Gives the send your own idempotency key, so that a restarted process can repeat it without a second message. The
+    /// cluster remembers a key for an hour, and rejects it with `idempotency_key_reused` for a different request.
+    pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
+        self.idempotency_key = Some(key.into());
+        self
+    }
+
     fn call(&self) -> ApiCall {
         let Send { value, group, priority, delay, ttl, dedup_id, id, headers } = &self.send;
         let mut call = self
             .queue
             .write_call("/messages")
+            .own_key(self.idempotency_key.as_deref())
             .query_some("group", group.as_deref())
             .query_some("priority", *priority)
             .query_some("delay", *delay)

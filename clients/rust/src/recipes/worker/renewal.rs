@@ -177,7 +177,7 @@ impl RenewerShared {
         loop {
             self.delivery_dropped.notified().await;
             self.requeue_dropped();
-            wait_for_pending_cleanups(&self.source.client, &self.source.write_call("nack")).await;
+            wait_for_pending_cleanups(&self.source.client, &self.source.write_call("nack").path).await;
         }
     }
 
