@@ -22,7 +22,7 @@ class HeartbeatsTest {
     void backsOffWhileListingIsDenied() throws Exception {
         var requests = new AtomicInteger();
         var server = HttpServer.create(new InetSocketAddress(InetAddress.getByName("127.0.0.1"), 0), 0);
-        server.createContext("/", exchange -> {
+        server.createContext("/v1/", exchange -> {
             boolean isDenied = requests.incrementAndGet() <= 7;
             exchange.getResponseHeaders()
                     .set("Content-Type", isDenied ? "application/problem+json" : "application/json");
