@@ -24,10 +24,8 @@ class RenewalsTest {
     void moreSessionsThanFitIntoOneRequestAreRenewed(TestServer server, Coracle direct) throws Exception {
         try (var relay = new Relay(server.url());
                 var coracle = relay.newClient()) {
-            var opening = Stream.generate(() -> coracle.async().session(Duration.ofHours(1)))
-                    .limit(510)
-                    .toList();
-            var sessions = opening.stream().map(CompletableFuture::join).toList();
+            var sessions =
+                    Stream.generate(() -> coracle.session(LONG)).limit(510).toList();
 
             // All sessions become due behind this request.
             var first = relay.hold(RENEWALS);
