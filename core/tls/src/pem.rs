@@ -60,5 +60,7 @@ fn read<T>(what: &str, path: &Path, take: impl Fn(&[u8]) -> Option<T>) -> Result
         return Err(TlsError(format!("cannot use {what}: expected a file name, but got PEM data")));
     }
     let bytes = std::fs::read(path).map_err(|error| unusable(what, path, error))?;
-    take(&bytes).ok_or_else(|| unusable(what, path, HINT))
+    // The parser would skip the first section after a byte-order mark.
+    take(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes))
+        .ok_or_else(|| unusable(what, path, HINT))
 }

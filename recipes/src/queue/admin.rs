@@ -99,7 +99,7 @@ pub(super) fn configure(
                 && config.kind == Kind::Barrier
                 && before.kind != Kind::Barrier
             {
-                queue_txn.head.generation = queue_txn.txn.revision().0 - 1;
+                queue_txn.head.generation = queue_txn.head.generation.max(queue_txn.txn.revision().0 - 1);
             }
 
             queue_txn.config = config;

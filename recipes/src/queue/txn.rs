@@ -120,6 +120,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
 
         let remains = || {
             self.config.kind == Kind::Barrier
+                || self.head.generation > self.txn.revision().0
                 || self.head.incarnations_to_clean.is_some()
                 || self.keeps_dropped_count()
                 || (self.head.configured && self.txn.level().queue_totals())

@@ -128,6 +128,7 @@ fn update_forwarding(
     let settings = &subscription.settings;
     if settings.forward_to.is_none() {
         subscription.forwarder_roles = None;
+        subscription.author_roles = None;
         return forwarding::stop(txn, name);
     }
 
@@ -141,7 +142,10 @@ fn update_forwarding(
     let is_taken_over = names_queue && forwarding::can_take_over(txn.view(), principal, name, subscription);
     if is_redirected || is_taken_over {
         subscription.forwarder_roles = Some(Vec::new());
+        subscription.author_roles = None;
         suspects::release_all(txn, name, subscription);
+    } else if has_new_filter && txn.level().checks_authors() && subscription.author_roles.is_none() {
+        subscription.author_roles.clone_from(&subscription.forwarder_roles);
     }
     if is_redirected || is_taken_over || has_new_filter {
         // Whoever changes the filter decides how much is forwarded too.
@@ -212,6 +216,7 @@ fn new_subscription(txn: &Txn<'_>, name: &SubscriptionName, start: Start) -> Sub
         forwarder_roles: None,
         is_dead_letter_denied: None,
         is_lapsed: None,
+        author_roles: None,
     };
 
     subscription.reset_gap_tracking(txn, name, start);

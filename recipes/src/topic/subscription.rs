@@ -83,6 +83,9 @@ pub struct Subscription {
     /// Set while the subscription is [lapsed](super::upgrade), so that it is owed nothing.
     #[n(19)]
     pub(super) is_lapsed: Option<bool>,
+    /// Those of `forwarder_roles` that set `forward_to`, once the filter has changed. Only their access counts.
+    #[n(20)]
+    pub(super) author_roles: Option<Vec<Box<str>>>,
 }
 
 /// Identifies a subscription.

@@ -1,10 +1,12 @@
 //! Reads passwords from the terminal (without echo), from a file, or from a line of standard input.
 
-use std::fs::File;
-use std::io::{self, IsTerminal};
+use std::fs::{File, OpenOptions};
+use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use coracle_client::api::auth::Secret;
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 
 use crate::support::exit::{Failure, INTERRUPTED};
 use crate::support::input::{STDIO_NAME, reject_token_as_path};
@@ -42,13 +44,17 @@ pub fn read_new(user: &str, file: Option<&Path>) -> Result<Secret, Failure> {
     }
 }
 
-/// Reads up to and including a newline. It is unbuffered, so later input remains for other readers.
 pub fn read_stdin_line() -> io::Result<Vec<u8>> {
+    read_until(io::stdin(), b"\n")
+}
+
+/// Reads up to and including one of the bytes in `ends`. It is unbuffered, so later input remains for other readers.
+fn read_until(input: impl AsFd, ends: &[u8]) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
     let mut byte = [0];
     while line.len() < LINE_BYTES
-        && !line.ends_with(b"\n")
-        && rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut byte))? == 1
+        && !line.last().is_some_and(|last| ends.contains(last))
+        && rustix::io::retry_on_intr(|| rustix::io::read(&input, &mut byte))? == 1
     {
         line.extend(byte);
     }
@@ -56,10 +62,24 @@ pub fn read_stdin_line() -> io::Result<Vec<u8>> {
 }
 
 /// Prompts for a password on the terminal. Without a terminal, the error suggests the option `instead`.
+///
+/// The crate `rpassword` does not fit, because it silently drops tabs and replaces bytes that are not UTF-8.
 pub fn prompt(question: &str, instead: &str) -> Result<Secret, Failure> {
-    let typed = rpassword::prompt_password(format!("{question}: ")).map_err(|error| match error.kind() {
-        io::ErrorKind::Interrupted => Failure::Exit(INTERRUPTED),
-        _ => Failure::Usage(format!("cannot prompt for a password without a terminal: use {instead}")),
-    })?;
-    Secret::read(typed.as_bytes()).map_err(|why| Failure::Usage(format!("invalid password: {why}")))
+    let absent =
+        |_| Failure::Usage(format!("cannot prompt for a password without a terminal: use {instead}"));
+    let mut terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").map_err(absent)?;
+    let before = tcgetattr(&terminal).map_err(io::Error::from)?;
+    // Make Ctrl-C end the line instead of the process, which would leave the terminal with echo disabled.
+    let mut quiet = before.clone();
+    let interrupt = before.special_codes[SpecialCodeIndex::VINTR];
+    quiet.local_modes = (quiet.local_modes | LocalModes::ICANON) - LocalModes::ECHO - LocalModes::ISIG;
+    quiet.special_codes[SpecialCodeIndex::VEOL] = interrupt;
+    tcsetattr(&terminal, OptionalActions::Now, &quiet).map_err(io::Error::from)?;
+    let typed = write!(terminal, "{question}: ").and_then(|()| read_until(&terminal, &[b'\n', interrupt]));
+    tcsetattr(&terminal, OptionalActions::Now, &before).map_err(io::Error::from)?;
+    writeln!(terminal)?;
+    match typed? {
+        typed if typed.last() == Some(&interrupt) => Err(Failure::Exit(INTERRUPTED)),
+        typed => Secret::read(&typed[..]).map_err(|why| Failure::Usage(format!("invalid password: {why}"))),
+    }
 }

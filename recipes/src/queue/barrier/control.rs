@@ -130,7 +130,10 @@ impl QueueTxn<'_, '_> {
             let slot = self.head.filling;
             self.delete(&self.keys.generation(slot));
             self.head.declared = 0;
-            self.head.generation = 0;
+            // One entry can release many generations, so the revision may not have reached their numbers yet.
+            let next = self.head.generation + 1;
+            let is_ahead = self.txn.level().never_reuses_generations() && next > self.txn.revision().0;
+            self.head.generation = if is_ahead { next } else { 0 };
             self.head.front = 0;
             self.head.filling = 0;
             return Ok(());

@@ -23,7 +23,8 @@ const MAX_EXAMINED: usize = 128;
 
 /// Returns whether a subscription's roles may no longer read its topics, or write its queue.
 pub(super) fn is_denied(view: View<'_>, name: &SubscriptionName, subscription: &Subscription) -> bool {
-    let roles = subscription.forwarder_roles.as_deref().unwrap_or_default();
+    let roles =
+        subscription.author_roles.as_deref().or(subscription.forwarder_roles.as_deref()).unwrap_or_default();
     view.level().checks_authors()
         && !roles.is_empty()
         && !view.roles_allow(roles, &required(name, subscription))

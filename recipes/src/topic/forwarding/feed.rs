@@ -80,6 +80,11 @@ impl Wait {
         self.end(view).is_some_and(|at| at <= view.now())
     }
 
+    /// Returns whether this waits for a role's byte limit, which does not apply to an empty queue.
+    pub fn ends_when_empty(&self, view: View<'_>) -> bool {
+        view.level().feeds_empty_queues() && matches!(self, Self::Role(_)) && self.end(view).is_none()
+    }
+
     /// Returns when the wait ends if nothing else changes.
     fn end(&self, view: View<'_>) -> Option<Timestamp> {
         match self {
@@ -169,8 +174,9 @@ pub(in crate::topic) fn on_message_removed(txn: &mut Txn<'_>, position: MessageP
 
 /// Tells a queue's feed, if it has one, that the queue may take a message that it has refused.
 pub(crate) fn on_queue_changed(txn: &mut Txn<'_>, queue: &str) {
-    if Feed::read(txn.view(), queue).is_some_and(|feed| matches!(feed.wait, Wait::Queue(_) | Wait::Quota(..)))
-    {
+    let may_end =
+        |wait: Wait| matches!(wait, Wait::Queue(_) | Wait::Quota(..)) || wait.ends_when_empty(txn.view());
+    if Feed::read(txn.view(), queue).is_some_and(|feed| may_end(feed.wait)) {
         Feed::set_wait(txn, queue, Some(Wait::Turn), None);
     }
 }

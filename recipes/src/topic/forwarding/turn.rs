@@ -12,7 +12,7 @@ use super::feed::{Feed, Wait};
 use super::round::SCANNED_PER_COST;
 use super::source::Source;
 use super::spared;
-use crate::queue::ForwardWriter;
+use crate::queue::{self, ForwardWriter};
 use crate::shared::timer::ENTRY_COST_BUDGET;
 use crate::topic::position::MessagePosition;
 use crate::topic::shortage;
@@ -77,15 +77,13 @@ pub(super) fn take(
         Some(wait @ (Wait::Queue(_) | Wait::Quota(..))) => {
             Some(wait.obstacle(txn.view(), queue).map_or(Wait::Turn, |it| Wait::of(it, merge.refused_size)))
         }
+        Some(Wait::Role(role)) if Wait::Role(role.clone()).ends_when_empty(txn.view()) => {
+            shortage::retire_for_role(txn, &role);
+            Some(if queue::is_empty(txn.view(), queue) { Wait::Turn } else { Wait::Role(role) })
+        }
         Some(wait) => Some(wait),
         None => behind::first(txn.view(), queue).map(|_| Wait::Turn),
     };
-
-    if let Some(Wait::Role(role)) = &wait
-        && txn.view().role_may_write_at(role).is_none()
-    {
-        shortage::retire_for_role(txn, role);
-    }
 
     let mark = txn.history_mark();
     // If no other subscription waits behind the message, its removal is not worth a turn.
@@ -176,7 +174,9 @@ impl<'q> Merge<'q> {
                 self.refused_size = writer.size_with(found);
                 return Err(Wait::of(obstacle, self.refused_size));
             }
-            check_roles(writer.txn().view(), &roles).inspect_err(|_| self.blocker = Some(found.position))?;
+            let is_empty = writer.is_empty();
+            check_roles(writer.txn().view(), &roles, is_empty)
+                .inspect_err(|_| self.blocker = Some(found.position))?;
 
             let mark = writer.txn().history_mark();
             writer.add(found);
@@ -210,6 +210,8 @@ impl<'q> Merge<'q> {
     }
 }
 
-fn check_roles(view: View<'_>, roles: &BTreeSet<Box<str>>) -> Result<(), Wait> {
-    roles.iter().map(|role| Wait::Role(role.clone())).find(|wait| !wait.is_over(view)).map_or(Ok(()), Err)
+/// A role's byte limit does not hold back an empty queue. The backlog itself can fill that limit, and would never drain.
+fn check_roles(view: View<'_>, roles: &BTreeSet<Box<str>>, is_empty: bool) -> Result<(), Wait> {
+    let is_obstacle = |wait: &Wait| !(wait.is_over(view) || (is_empty && wait.ends_when_empty(view)));
+    roles.iter().map(|role| Wait::Role(role.clone())).find(is_obstacle).map_or(Ok(()), Err)
 }

@@ -302,3 +302,15 @@ fn a_queue_that_is_created_again_accepts_no_item_of_an_earlier_round() {
     fan_in.configure(of_size(2, DeliveryMode::Batch));
     assert!(fan_in.filling() > monday);
 }
+
+#[test]
+fn generations_that_have_outrun_the_revision_are_not_reused_either() {
+    let mut fan_in = FanIn::new(of_size(1, DeliveryMode::Batch));
+    fan_in.send(&["mon-a"; 50], None);
+    let last = fan_in.filling();
+    assert!(last > fan_in.0.store.revision().0 + 10);
+
+    fan_in.run(Operation::Delete("q".into()));
+    fan_in.configure(of_size(1, DeliveryMode::Batch));
+    assert!(fan_in.filling() > last);
+}

@@ -65,7 +65,11 @@ pub fn is_near_miss(name: &str) -> bool {
     let name = name.to_lowercase().replace('-', "_");
     let Some((program, rest)) = name.split_once('_') else { return false };
     let mut settings = SETTINGS.iter().map(|setting| setting.name).chain(["config"]);
-    program != "etcd" && settings.any(|setting| strsim::jaro_winkler(rest, setting) >= NEAR_MISS)
+    let is_near = |setting: &str| {
+        let has_extra_word = rest.rsplit_once('_').is_some_and(|(start, _)| start == setting);
+        has_extra_word || strsim::jaro_winkler(rest, setting) >= NEAR_MISS
+    };
+    program != "etcd" && settings.any(is_near)
 }
 
 /// Whether Kubernetes sets this variable for a Service, such as one whose name begins with `coracle` or `etcd`.
@@ -81,9 +85,14 @@ mod tests {
 
     #[test]
     fn only_a_variable_that_resembles_a_setting_is_a_near_miss() {
-        for name in
-            ["CORACLE_JION", "coracle_join", "CORACEL_JOIN", "CORACLE_ADMIN_TOKEN", "CORACLE_DATA_DIR"]
-        {
+        for name in [
+            "CORACLE_JION",
+            "coracle_join",
+            "CORACEL_JOIN",
+            "CORACLE_ADMIN_TOKEN",
+            "CORACLE_DATA_DIR",
+            "CORACLE_JOIN_URLS",
+        ] {
             assert!(is_near_miss(name), "{name}");
         }
         for name in ["CORACLE_VERSION", "CORACLE_HOME", "CORACLE_IMAGE", "CORACLE_CACHE", "ETCD_NAME"] {

@@ -98,7 +98,7 @@ fn only_complete_crls_of_trusted_cas_are_accepted() {
     for (text, why) in [
         (list(&[], &alike).pem().unwrap(), "not signed by a trusted CA"),
         (pem.clone() + &pem[..100], "PEM or DER"),
-        (format!("\u{feff}{pem}{pem}"), "PEM or DER"),
+        (format!("{pem}\u{feff}{pem}"), "PEM or DER"),
         (ours.pem(), "PEM or DER"),
         (String::new(), "PEM or DER"),
     ] {

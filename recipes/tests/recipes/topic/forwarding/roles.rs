@@ -80,6 +80,18 @@ fn a_byte_limit_outlasts_the_token_that_set_up_the_forwarding() {
 }
 
 #[test]
+fn a_backlog_that_exceeds_the_byte_limit_by_itself_drains() {
+    let mut driver =
+        cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(30_000), ..RoleLimits::default() });
+    as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+
+    publish_backlog(&mut driver);
+    driver.wait(20);
+    assert_eq!(subscription(&driver, "a.t").acked, 1);
+    assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>());
+}
+
+#[test]
 fn a_byte_limit_applies_to_whoever_widens_the_filter() {
     let mut driver =
         cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::response::IntoResponse;
+use bytes::Bytes;
 use coracle_api::{InstanceRenewal, MAX_RENEWALS, RenewalResults, Renewals, Retry, SessionRenewal};
 use coracle_app::auth::AuthRequirement;
 use coracle_app::resources::{service as services, session as sessions};
@@ -12,11 +13,14 @@ use coracle_recipes::service::{self, InstanceRef, InstanceUpdate};
 use coracle_store::auth::SessionAccess;
 use coracle_store::command::UpdateSession;
 use futures::{StreamExt, stream};
+use http::HeaderMap;
 use tokio::time::{Instant, timeout};
 
+use crate::endpoint::operation::SchemaOf;
 use crate::handlers::prelude::*;
 use crate::handlers::queues::bounds::check_size;
 use crate::middleware::part;
+use crate::request::body::{BodyKind, Payload};
 use crate::request::extract::WithBody;
 use crate::request::{body, names};
 use crate::response::combined::write_results;
@@ -50,9 +54,20 @@ pub fn routes() -> Routes {
     ]
 }
 
-async fn renew_all(
-    WithBody(mut call, JsonPayload(wanted)): WithBody<JsonPayload<Renewals>>,
-) -> ApiResult<RenewalResults> {
+impl Payload for Renewals {
+    const KIND: BodyKind = BodyKind::Json;
+    const SCHEMA: Option<SchemaOf> = JsonPayload::<Self>::SCHEMA;
+
+    fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
+        JsonPayload::parse(bytes, headers, call).map(|JsonPayload(renewals)| renewals)
+    }
+
+    fn is_repeatable(&self) -> bool {
+        true
+    }
+}
+
+async fn renew_all(WithBody(mut call, wanted): WithBody<Renewals>) -> ApiResult<RenewalResults> {
     check(&wanted)?;
     let Renewals { sessions, instances, .. } = wanted;
     let session_count = sessions.len();

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::support::client::Client;
 use crate::support::server::{TestServer, start};
 
 async fn renew(server: &TestServer, status: u16, body: &Value) -> Value {
@@ -65,4 +66,13 @@ async fn a_request_has_one_to_500_different_items() {
     renew(&server, 400, &json!({})).await;
     renew(&server, 400, &json!({ "sessions": ([sessions(1), sessions(1)].concat()) })).await;
     renew(&server, 400, &json!({ "instances": [instance, instance] })).await;
+}
+
+#[tokio::test]
+async fn an_idempotency_key_is_ignored() {
+    let server = start(|_| {}).await;
+    let body = json!({ "sessions": [{ "id": server.session().await }] }).to_string();
+    let mut client = Client::connect(server.address).await;
+    let response = client.call("POST", "/v1/renewals", &[("Idempotency-Key", "k")], body.as_bytes()).await;
+    assert_eq!(response.json()["sessions"][0]["status"], 200);
 }

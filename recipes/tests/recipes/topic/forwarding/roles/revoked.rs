@@ -91,3 +91,25 @@ fn a_burst_that_is_forwarded_for_a_team_does_not_stop_its_own_publishes() {
     }
     assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
 }
+
+#[test]
+fn an_administrator_who_changes_the_filter_lends_no_access() {
+    for is_revoked_first in [false, true] {
+        let mut driver = cluster(FeatureLevel::NEWEST, RoleLimits::default());
+        let filtered = SettingsChange {
+            filter: Some("rare".into()),
+            forward_to: Some("a.q".into()),
+            ..Default::default()
+        };
+        as_team(&mut driver, |driver| declare(driver, "a.t", filtered));
+        if is_revoked_first {
+            set_team_role(&mut driver, Role::default());
+        }
+        declare(&mut driver, "a.t", SettingsChange { resets: true, ..Default::default() });
+        set_team_role(&mut driver, Role::default());
+
+        publish(&mut driver, "a.t", 0..3);
+        assert_eq!(drain(&mut driver, "a.q"), [0; 0]);
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::Denied));
+    }
+}
