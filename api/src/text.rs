@@ -23,7 +23,7 @@ impl fmt::Display for NotText {
             Self::NotUtf8 { line } => write!(f, "line {line} is not UTF-8")?,
             Self::BrokenUtf16 => f.write_str("the text starts as UTF-16 but is not valid UTF-16")?,
             Self::Nul => {
-                f.write_str("the text has a NUL, so it may be UTF-32, or UTF-16 without a byte-order mark")?
+                f.write_str("the text has a NUL, so it may be UTF-32, or UTF-16 without a byte-order mark")?;
             }
         }
         f.write_str("; save it as UTF-8")

@@ -119,6 +119,7 @@ pub struct Message {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[allow(clippy::large_enum_variant, reason = "one at a time, encoded and moved once")]
 pub enum Outcome {
     /// The first and last seq of the published messages. Their revision is that of the entry.
     #[n(0)]

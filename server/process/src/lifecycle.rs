@@ -183,7 +183,7 @@ impl Server {
     /// See [`RunError`]; nothing is left running.
     pub async fn start(mut config: Config) -> Result<Self, RunError> {
         config.check()?;
-        let data_dir = prepare_data_dir(&mut config).await?;
+        let data_dir = prepare_data_dir(&mut config)?;
 
         let client_credentials = CredentialFiles::read(PortKind::Clients, &config)?;
         let peer_credentials = CredentialFiles::read(PortKind::Peers, &config)?;
@@ -319,7 +319,7 @@ impl Server {
 
 /// Finds out what the data directory holds, after moving a removed member's files aside, and settles how peers
 /// authenticate.
-async fn prepare_data_dir(config: &mut Config) -> Result<DataDirState, RunError> {
+fn prepare_data_dir(config: &mut Config) -> Result<DataDirState, RunError> {
     reject_etcd_data(&config.data)?;
     if config.auto_replace {
         removed::move_files_aside(&config.data).map_err(RunError::Rejoin)?;

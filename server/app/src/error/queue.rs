@@ -9,6 +9,9 @@ use coracle_store::Millis;
 use super::claim::wait_queue_full;
 use crate::ApiError;
 
+/// What only a barrier queue supports, as [`Rejection::WrongKind`] names it.
+const BARRIER_ONLY: [&str; 4] = ["id", "generation", "receiving a broadcast", "signal, open now and break"];
+
 /// Converts a queue rejection into an API error. Receipts in a rejection do not name their queue, so they are reported
 /// as message IDs.
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
@@ -41,11 +44,7 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
         }
         Rejection::WrongKind(kind, what) => {
             // A queue that does not exist counts as a FIFO queue.
-            let cause = if *kind == Kind::Fifo
-                && matches!(
-                    &**what,
-                    "id" | "generation" | "receiving a broadcast" | "signal, open now and break"
-                ) {
+            let cause = if *kind == Kind::Fifo && BARRIER_ONLY.contains(&&**what) {
                 "needs a barrier queue, and there is none with this name: it has expired, was deleted or was never \
                  configured"
             } else {

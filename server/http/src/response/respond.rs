@@ -167,7 +167,8 @@ pub fn etag(revision: Revision) -> HeaderValue {
 
 /// Formats a number as a header value. The conversion in the `http` crate takes four times as long.
 pub fn number(number: u64) -> HeaderValue {
-    HeaderValue::from_str(number.format_into(&mut NumBuffer::new())).unwrap_or(HeaderValue::from_static("0"))
+    HeaderValue::from_bytes(number.format_into(&mut NumBuffer::new()).as_bytes())
+        .unwrap_or(HeaderValue::from_static("0"))
 }
 
 fn content_type(kind: &ContentType) -> HeaderValue {

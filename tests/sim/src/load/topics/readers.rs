@@ -230,12 +230,13 @@ mod tests {
             .await?;
             let (_, mut stream) =
                 app::watch_messages(&app, &caller, NAME.into(), None, Freshness::default()).await?;
-            let (key, ttl, headers, dead) = Default::default();
+            let (key, ttl, headers, dead, trace) = Default::default();
             let draft = NewTopicMessage {
                 key,
                 ttl,
                 headers,
                 dead,
+                trace,
                 content_type: ContentType::Binary,
                 body: vec![1].into(),
             };
