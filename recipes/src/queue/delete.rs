@@ -58,7 +58,13 @@ impl QueueTxn<'_, '_> {
             timers::clear_retention(self.txn, &self.keys, at);
         }
         let QueueHead {
-            waiting, configured, incarnation, incarnations_to_clean: clearing, rate_timer, ..
+            waiting,
+            configured,
+            incarnation,
+            incarnations_to_clean: clearing,
+            rate_timer,
+            generation,
+            ..
         } = self.head;
         self.head = QueueHead {
             waiting,
@@ -66,6 +72,7 @@ impl QueueTxn<'_, '_> {
             incarnation,
             incarnations_to_clean: clearing,
             rate_timer,
+            generation,
             ..QueueHead::default()
         };
     }

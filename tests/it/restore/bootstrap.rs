@@ -163,9 +163,10 @@ async fn three_restored_members_keep_their_command_lines() {
     cluster.nodes[0].http().put("/v1/kv/new", "yes").expect(201).await;
 
     // Who was forgotten, or began with other rows, is no member.
-    let output = cluster.nodes[2].expect_start_failure().await;
-    assert!(output.contains("only some members were restored"), "{output}");
     let third = &mut cluster.nodes[2];
+    third.start();
+    wait::until("it waits", async || third.log_since_start().contains("the cluster exists")).await;
+    third.kill9();
     let later = (epoch.parse::<u64>().unwrap() + 1).to_string();
     fs::remove_dir_all(third.data()).unwrap();
     result(&restore(&file, third, &["--initial-cluster", &list, "--epoch", &later]));

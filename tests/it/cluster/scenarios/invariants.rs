@@ -134,6 +134,7 @@ const CAUSES: &[&str] = &[
     "is missing acknowledged writes",
     "went backwards",
     "not a member yet",
+    "not bootstrapping",
 ];
 
 /// Waits until a node that cannot serve has named a cause.

@@ -199,8 +199,11 @@ fn a_forwarding_whose_token_and_role_are_deleted_stops_and_loses_nothing() {
 #[test]
 fn a_full_role_holds_a_queue_back_only_while_its_message_exists() {
     for is_other_waiting in [false, true] {
-        let mut driver =
-            cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(50_000), ..RoleLimits::default() });
+        // At this level, the limit also holds back an empty queue.
+        let mut driver = cluster(
+            FeatureLevel::MERGED_FORWARDING,
+            RoleLimits { bytes: Some(50_000), ..RoleLimits::default() },
+        );
         as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
         forward(&mut driver, "other", "a.q");
         try_publish(
