@@ -89,9 +89,10 @@ async fn an_initial_member_with_a_new_disk_can_follow_the_advice() {
         lose(&mut cluster.nodes[2]);
         put(&cluster.nodes[0], "without").await;
         let node = &mut cluster.nodes[2];
-        let output = node.expect_start_failure().await;
-        assert!(output.contains("coracle cluster replace"), "{output}");
-        assert!(output.contains("--join"), "{output}");
+        node.start();
+        logs(node, "must join it with --join").await;
+        logs(node, "coracle cluster replace n3").await;
+        node.kill9();
         // What `cluster replace` does before it waits for the new member.
         let removed = coracle(["-u", &url, "cluster", "remove", "n3"]);
         assert!(removed.status.success(), "{removed:?}");

@@ -21,7 +21,8 @@ async fn assert_has_acknowledged_writes(node: &Node, recorded: &Value) {
 
     // The default retention of the recorded level applies until all members run.
     let queue = read("/v1/queues/jobs").await;
-    assert_eq!(queue.number("length") + queue.number("dropped"), rounds);
+    let dropped = queue.json()["dropped"].as_u64().unwrap_or(0);
+    assert_eq!(queue.number("length") + dropped, rounds);
 }
 
 async fn open_without(folder: &Path, absent: usize) {

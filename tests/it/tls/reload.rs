@@ -154,7 +154,7 @@ async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
     let end = "certificate_expiry_timestamp_seconds{setting=\"tls_cert\"}";
 
     for (name, bytes, why) in [
-        ("tls-client-ca", Some(read(&ca.file())[..200].to_vec()), "truncated"),
+        ("tls-client-ca", Some(read(&ca.file())[..200].to_vec()), "complete, unencrypted PEM or DER"),
         ("tls-client-crl", Some(read(&other.revoke(&[]))), "not signed by a trusted CA"),
         ("tls-key", None, "No such file"),
     ] {

@@ -115,7 +115,10 @@ impl EmptyNode {
                 }
             }
             if self.knows_of_data.load(Ordering::Acquire) {
-                obstacles = vec!["the cluster exists, so this node must join it with --join. If it was a member and has lost its data, see docs/operations/disaster-recovery.md".into()];
+                obstacles = vec![format!(
+                    "the cluster exists, so this node must join it with --join. If it was a member and has lost its data, first run `coracle cluster replace {}`, or give it --auto-replace. If a majority has lost its data, or only some members were restored, see docs/operations/disaster-recovery.md",
+                    self.report.name
+                )];
             }
 
             if !obstacles.is_empty() {

@@ -356,7 +356,9 @@ fn print_topic(connection: &Connection, topic: &TopicInfo) -> Result<(), Failure
     fields.push(("subscriptions", topic.subscriptions.to_string()));
 
     if let Some(config) = &topic.config {
-        fields.push(("max age", describe_limit(config.max_age, "24h")));
+        // A table of latest values has no default age.
+        let max_age = config.max_age.or(config.max_per_key.map(|_| Span::ZERO));
+        fields.push(("max age", describe_limit(max_age, "24h")));
         fields.push(("max bytes", describe_limit(config.max_bytes, "64MiB")));
         fields.extend(config.max_messages.map(|most| ("max messages", most.to_string())));
         fields.extend(config.max_per_key.map(|most| ("max per key", most.to_string())));

@@ -126,7 +126,8 @@ export const topicScreen = defineScreen({
  * An absent limit has its default, which spares the messages that a subscription still needs. 0 means no limit.
  * @type {(config: import('../../api/http.js').Schemas['TopicConfig']) => [string, View][]}
  */
-function limits({ max_age: maxAge = '24h, only for handled messages', max_bytes: maxBytes, overflow }) {
+function limits({ max_age: setAge, max_bytes: maxBytes, max_per_key: maxPerKey, overflow }) {
+  const maxAge = setAge ?? (maxPerKey ? '0s' : '24h, only for handled messages');
   const defaultSize = overflow === 'reject' ? '64 MiB' : '64 MiB, only for handled messages';
   const size = maxBytes === undefined ? defaultSize : bytes(maxBytes);
   return [
