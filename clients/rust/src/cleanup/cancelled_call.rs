@@ -97,7 +97,9 @@ impl Drop for UndoOnCancel<'_> {
             if if_unanswered != IfUnanswered::Abandon && response.as_ref().is_none_or(is_unknown) {
                 call.end_wait();
                 let repeated = client.send_cleanup(call.clone()).await;
-                if let (IfUnanswered::Repeat, Err(error)) = (if_unanswered, &repeated) {
+                if if_unanswered == IfUnanswered::Repeat
+                    && let Err(error) = &repeated
+                {
                     client.warn_if_unsettled(&call, error);
                 }
                 response = Some(repeated);

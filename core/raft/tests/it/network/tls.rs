@@ -286,9 +286,9 @@ fn unusable_files_are_named() {
     received(&PeerTls { certificate: missing.clone(), ..one.clone() }, &missing, "No such file");
     received(&PeerTls { key: missing.clone(), ..one.clone() }, &missing, "No such file");
     received(&PeerTls { ca: missing.clone(), ..one.clone() }, &missing, "No such file");
-    received(&PeerTls { certificate: empty.clone(), ..one.clone() }, &empty, "is empty");
-    received(&PeerTls { key: one.certificate.clone(), ..one.clone() }, &one.certificate, "holds CERTIFICATE");
-    received(&PeerTls { ca: empty.clone(), ..one.clone() }, &empty, "is empty");
+    received(&PeerTls { certificate: empty.clone(), ..one.clone() }, &empty, "PEM or DER");
+    received(&PeerTls { key: one.certificate.clone(), ..one.clone() }, &one.certificate, "PEM or DER");
+    received(&PeerTls { ca: empty.clone(), ..one.clone() }, &empty, "PEM or DER");
     received(
         &PeerTls { key: two.key.clone(), ..one.clone() },
         &one.certificate,
