@@ -39,7 +39,7 @@ async fn bootstrap_before_n1(cluster: &Cluster) {
         }
     };
     tokio::select! {
-        _ = wait::until("the others have bootstrapped", has_bootstrapped) => {}
+        () = wait::until("the others have bootstrapped", has_bootstrapped) => {}
         never = stay_empty => never,
     }
 }
