@@ -59,7 +59,7 @@ func TestAMemberThatIsCutOffHasNoSlots(t *testing.T) {
 			forward.ServeHTTP(w, r)
 			return
 		}
-		if strings.HasSuffix(r.URL.Path, "/renew") {
+		if strings.HasSuffix(r.URL.Path, "/renewals") {
 			failedRenewals.Add(1)
 		}
 		w.WriteHeader(http.StatusBadGateway)
