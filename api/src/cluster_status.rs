@@ -125,7 +125,6 @@ pub struct SettingsInfo {
     /// The maximum size of the retained history, in bytes. 9007199254740991 means unlimited.
     pub history_bytes: u64,
     /// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
-    /// Absent below feature level 8, where all history is in memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_memory_bytes: Option<u64>,
 }

@@ -319,7 +319,7 @@ pub struct DeleteResult {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Entry>,
     /// After a cancellation, the number of messages with the `dedup_id` that are left and may still run. They are in
-    /// flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
+    /// flight, or beyond the 1,000 that one request removes. Absent for other requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining: Option<u64>,
 }

@@ -65,7 +65,7 @@ pub struct QueueInfo {
     /// For a barrier queue: the number of released generations that are waiting to be delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generations_waiting: Option<u64>,
-    /// What has happened to the queue's messages since it was created. Absent below feature level 7.
+    /// What has happened to the queue's messages since it was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<Totals>,
     /// When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck.

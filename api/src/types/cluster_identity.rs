@@ -12,7 +12,7 @@ pub struct ClusterIdentity {
     pub cluster_id: u128,
     /// When the cluster was last restored, in seconds since 1970; 0 if never.
     pub epoch: u64,
-    /// Differs for each bootstrap, restore and recovery. `None` below feature level 7, and until the node has learned
+    /// Differs for each bootstrap, restore and recovery. `None` until the node has learned
     /// it.
     pub incarnation: Option<u64>,
 }

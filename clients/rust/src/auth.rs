@@ -185,7 +185,7 @@ impl Auth {
         self.client.request_json(ApiCall::write(Method::DELETE, path("roles", name))).await
     }
 
-    /// Creates a role, or replaces its rules and limits. Setting the write rate requires feature level 8.
+    /// Creates a role, or replaces its rules and limits.
     #[doc(alias = "configure_role")]
     pub async fn set_role_config(
         &self,

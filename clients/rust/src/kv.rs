@@ -55,13 +55,13 @@ impl Kv {
         Put { client: self.client.clone(), call, value: value.into(), fences: Vec::new() }
     }
 
-    /// Makes an existing key expire after `time`, without rewriting its value. Requires feature level 10.
+    /// Makes an existing key expire after `time`, without rewriting its value.
     pub fn expire(&self, key: impl AsRef<[u8]>, time: Duration) -> Put {
         self.persist(key).expires_in(time)
     }
 
     /// Makes an existing key permanent, without rewriting its value: it loses its deadline or session. Add
-    /// [`Put::expires_at`] to set another deadline instead. Requires feature level 10.
+    /// [`Put::expires_at`] to set another deadline instead.
     pub fn persist(&self, key: impl AsRef<[u8]>) -> Put {
         let mut put = self.put(key, "");
         put.call = put.call.flag("keep_value", true);
@@ -165,14 +165,13 @@ impl Put {
         self
     }
 
-    /// Deletes the key after `time`, from a second to 100 years. Unlike [`Self::ttl`], this needs no renewals. Requires
-    /// feature level 10.
+    /// Deletes the key after `time`, from a second to 100 years. Unlike [`Self::ttl`], this needs no renewals.
     pub fn expires_in(mut self, time: Duration) -> Self {
         self.call = self.call.query("expires_in", Span::from(time).to_string());
         self
     }
 
-    /// Deletes the key at `time`, which must be in the future. Requires feature level 10.
+    /// Deletes the key at `time`, which must be in the future.
     pub fn expires_at(mut self, time: Instant) -> Self {
         self.call = self.call.query("expires_at", time.to_string());
         self
@@ -181,7 +180,7 @@ impl Put {
     /// Keeps the key's current deadline or session. Otherwise a put replaces them.
     ///
     /// A key that has just expired would become permanent. To prevent that, add [`Self::expires_in`] or
-    /// [`Self::expires_at`], which then apply only if there is nothing to keep. That requires feature level 11.
+    /// [`Self::expires_at`], which then apply only if there is nothing to keep.
     pub fn keep_expiry(self) -> Self {
         // Older servers know only this name for it.
         self.keep_session()

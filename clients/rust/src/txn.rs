@@ -97,7 +97,7 @@ impl TxnBuilder {
         self.operation(Operation::Put { key, value, session: Some(session), keep_session: false })
     }
 
-    /// Puts a key that is deleted after `time`, from a second to 100 years. Requires feature level 10.
+    /// Puts a key that is deleted after `time`, from a second to 100 years.
     pub fn put_expiring(self, key: impl AsRef<[u8]>, value: impl Into<Value>, time: Duration) -> Self {
         let key = Key::from(key.as_ref());
         let value = value.into();

@@ -94,7 +94,5 @@ pub enum MemberError {
 pub enum SettingsError {
     /// All responsive voters were started with flags that set these other values.
     Flags(PartialSettings),
-    /// The leader runs a version that cannot change settings.
-    OldLeader,
     Unavailable(Unavailable),
 }

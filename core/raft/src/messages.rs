@@ -42,8 +42,7 @@ pub struct VoterLog {
 /// A request to the leader or, for some queries, to any peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerRequest {
-    /// Appends this encoded command to the log, and renews the session if it succeeds. A session requires
-    /// [`FeatureLevel::writes_carry_renewals`].
+    /// Appends this encoded command to the log, and renews the session if it succeeds.
     Write(Bytes, Option<SessionId>),
     Query(PeerQuery),
 }
@@ -69,10 +68,7 @@ pub enum PeerQuery {
     /// Gets the peer's sampled state hashes, by revision.
     #[n(7)]
     Hashes,
-    /// Sets the sender's client URL in the membership. Its name and peer address do not change.
-    #[n(8)]
-    SetClientUrl(#[n(0)] NodeId, #[n(1)] String),
-    /// Gets the highest feature level that the peer accepts. A version that does not know this query supports level 1.
+    /// Gets the highest feature level that the peer accepts.
     #[n(9)]
     FeatureLevel,
     /// Gets the highest term in which the peer has voted.
@@ -141,7 +137,6 @@ pub enum PeerResponse {
     Failed(#[n(0)] PeerFailure),
     #[n(9)]
     FeatureLevel(#[n(0)] FeatureLevel),
-    /// Releases up to 0.1.2 neither send nor read the second field.
     #[n(10)]
     VotedTerm(#[n(0)] u64, #[n(1)] Option<VoterLog>),
     #[n(11)]
@@ -222,14 +217,7 @@ pub enum PeerFailure {
 
 impl PeerQuery {
     pub fn changes_members(&self) -> bool {
-        matches!(
-            self,
-            Self::AddLearner(_)
-                | Self::Promote(_)
-                | Self::Remove(_)
-                | Self::Transfer(_)
-                | Self::SetClientUrl(..)
-        )
+        matches!(self, Self::AddLearner(_) | Self::Promote(_) | Self::Remove(_) | Self::Transfer(_))
     }
 }
 

@@ -67,9 +67,8 @@ impl Node {
         Ok(self.0.propose(request_trace::encode_with_trace(command), None, deadline).await?.0)
     }
 
-    /// Like [`Self::propose`], and renews the session `renews` if the command succeeds. That takes no further round trip,
-    /// but requires [`coracle_store::FeatureLevel::writes_carry_renewals`]. If a TTL is returned, it counts from this call.
-    /// Otherwise only [`Self::renew`] can tell whether the session lives.
+    /// Like [`Self::propose`], and renews the session `renews` if the command succeeds. That takes no further round trip.
+    /// If a TTL is returned, it counts from this call. Otherwise only [`Self::renew`] can tell whether the session lives.
     ///
     /// # Errors
     /// As [`Self::propose`].
@@ -173,7 +172,14 @@ impl Node {
     /// acknowledged itself before a crash.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
-        self.0.availability.has_caught_up()
+        self.0.availability.has_caught_up() && self.is_level_served()
+    }
+
+    /// Whether this node's state has reached [`coracle_store::FeatureLevel::OLDEST_SERVED`]. Until then, it must not be
+    /// shown to clients. A successful [`Self::read_barrier`] implies this.
+    #[must_use]
+    pub fn is_level_served(&self) -> bool {
+        self.0.shared.is_level_served()
     }
 
     /// Whether another member has just reported that it leads and serves. This node may not follow it yet, because that
@@ -181,7 +187,7 @@ impl Node {
     #[must_use]
     pub fn has_serving_leader(&self) -> bool {
         let reports = self.0.availability.reports(3 * self.0.timing.election_timeout);
-        reports.values().flatten().any(|report| report.leads && report.can_serve)
+        reports.values().any(|report| report.leads && report.can_serve)
     }
 
     /// Records that a read barrier requested at `at` has completed. Staleness is measured from that moment.

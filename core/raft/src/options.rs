@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coracle_store::command::Condition;
-use coracle_store::{FeatureLevel, IdempotencyKey, Millis, Principal, Settings};
+use coracle_store::{IdempotencyKey, Millis, Principal, Settings};
 use minicbor::{Decode, Encode};
 
 use crate::timing::Timing;
@@ -142,27 +142,7 @@ pub struct SettingsChange {
     pub values: PartialSettings,
 }
 
-/// What stands for an unlimited history while all of it is in memory. Earlier versions use these values for
-/// `--etcd-history`.
-const LEGACY_MAX_HISTORY_COUNT: u64 = u32::MAX as u64;
-const LEGACY_MAX_HISTORY_BYTES: u64 = 512 << 20;
-
 impl PartialSettings {
-    /// Returns what these flags mean at a feature level.
-    pub(crate) fn at(&self, level: FeatureLevel) -> Self {
-        if level.archives_history() {
-            return self.clone();
-        }
-        let bounded =
-            |limit: Option<u64>, max| limit.map(|limit| if limit == u64::MAX { max } else { limit });
-        Self {
-            history_count: bounded(self.history_count, LEGACY_MAX_HISTORY_COUNT),
-            history_bytes: bounded(self.history_bytes, LEGACY_MAX_HISTORY_BYTES),
-            history_memory: None,
-            ..*self
-        }
-    }
-
     /// Returns `settings` with the values that are set here replaced.
     pub(crate) fn apply_to(&self, settings: &Settings) -> Settings {
         Settings {

@@ -5,7 +5,6 @@
 
 mod combined;
 mod conditions;
-mod cost;
 mod operations;
 mod reclaim;
 

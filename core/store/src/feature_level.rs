@@ -9,8 +9,7 @@
 //! `txn.level().unique_tokens()`. The table at the end of this file defines the predicates and so lists what each level
 //! changed. The constants are for places where a level is a value, such as the level that a request requires.
 //!
-//! Longer code for old behavior is collected in `legacy` modules. It can be removed once logs of that level no longer
-//! have to be opened.
+//! Longer code for old behavior is collected in `legacy` modules. It stays, because the logs of every release must open.
 
 use minicbor::{Decode, Encode};
 
@@ -32,8 +31,7 @@ impl FeatureLevel {
     pub const ETCD_API: Self = Self(5);
     /// Level 6: users, roles and tokens.
     pub const ACCESS_CONTROL: Self = Self(6);
-    /// Level 7: eviction of waiters that lose access, and self-service tokens (see
-    /// [`crate::auth::AuthChange::required_level`]).
+    /// Level 7: eviction of waiters that lose access, and self-service tokens.
     pub const WAITER_EVICTION: Self = Self(7);
     /// Level 8: history on disk, key versions, write rates and the results of health checks.
     pub const HISTORY_ARCHIVE: Self = Self(8);
@@ -51,6 +49,9 @@ impl FeatureLevel {
     pub const OWED_MESSAGES: Self = Self(13);
     /// The highest level that this build supports.
     pub const NEWEST: Self = Self::OWED_MESSAGES;
+    /// The level of the previous release. A node replays older entries, but serves no client until its state has risen to
+    /// this level. So only the state machine needs the rules up to here.
+    pub const OLDEST_SERVED: Self = Self::MERGED_FORWARDING;
 
     /// Whether this build knows the rules of this level.
     #[must_use]
@@ -64,9 +65,6 @@ impl Default for FeatureLevel {
         Self::FIRST
     }
 }
-
-/// One of the predicates in the table of rules, such as [`FeatureLevel::rate_limits`].
-pub type FeatureRule = fn(FeatureLevel) -> bool;
 
 /// Defines one predicate per rule. It is true from the level under which the rule is listed.
 macro_rules! rules {
@@ -101,10 +99,6 @@ rules! {
         drain_reserve,
         /// The data directory is marked as format 2. Below, it stays at format 1, which the first release can open.
         data_format_2,
-        /// Peers connect with protocol version 2. Below, they use version 1, which the first release speaks.
-        peer_protocol_2,
-        /// The leader records the addresses that a member announces. Below, the leader may be a version that does not.
-        records_addresses,
 
         // All recipes
 

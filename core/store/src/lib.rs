@@ -47,7 +47,7 @@ pub use command::reply::{Outcome, Rejection, Reply};
 pub use command::{Action, Attach, Command, Condition, IdempotencyKey, Operation, Principal, Settings};
 pub use deadline::Deadline;
 pub use derived_timers::DeriveTimer;
-pub use feature_level::{FeatureLevel, FeatureRule};
+pub use feature_level::FeatureLevel;
 pub use ids::{Incarnation, Key, Millis, ResourceType, Revision, SessionId, Timestamp, Value};
 pub use mvcc::annotations::{Annotations, Explanation};
 pub use mvcc::excerpt::Excerpt;

@@ -2,7 +2,6 @@
 
 use coracle_store::{Key, Revision, Timestamp, View};
 
-use super::dropped::DroppedCount;
 use super::keys::{MessageId, QueueKeys};
 use super::state::{MessageBody, QueueHead};
 use super::{
@@ -19,8 +18,6 @@ pub struct Backlog {
     held: u64,
     /// The number of messages that were removed without being acknowledged or dead-lettered.
     pub dropped: u64,
-    /// When the latest of them was dropped, if that was below feature level 11.
-    pub last_dropped: Option<Timestamp>,
     /// When the oldest remaining message was sent.
     pub oldest: Option<Timestamp>,
     /// Why the ready messages are not being delivered. `None` if there are none.
@@ -53,24 +50,12 @@ pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
     let throttle =
         config.and_then(|config| flow::throttle(&config, &head, view.now())).filter(|_| head.ready > 0);
     let QueueHead { ready, blocked, delayed, in_flight, held, dropped, totals, .. } = head;
-    let last_dropped = dropped.map(DroppedCount::latest);
     let dropped = dropped.map_or(0, |dropped| dropped.count);
     let oldest = view
         .forward_from_prefix(keys.bodies())
         .next()
         .map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
-    Some(Backlog {
-        ready,
-        blocked,
-        delayed,
-        in_flight,
-        held,
-        dropped,
-        last_dropped,
-        oldest,
-        throttle,
-        totals,
-    })
+    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, oldest, throttle, totals })
 }
 
 /// How long a message has been ready.

@@ -23,13 +23,6 @@ pub(super) struct DroppedCount {
     until: Timestamp,
 }
 
-impl DroppedCount {
-    /// When the latest message was dropped below feature level 11.
-    pub fn latest(self) -> Timestamp {
-        Timestamp(self.until.0.saturating_sub(DROPPED_COUNT_RETENTION.0))
-    }
-}
-
 impl QueueTxn<'_, '_> {
     /// Removes and counts a message that is past its TTL or the retention, or belongs to a dropped generation.
     pub fn drop_counted(&mut self, id: MessageId, cause: EventCause) {

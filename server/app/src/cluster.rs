@@ -56,15 +56,12 @@ pub fn level(app: &App) -> FeatureLevel {
 /// Changes cluster settings, and returns all settings.
 ///
 /// # Errors
-/// The settings are fixed by the voters' flags, or the leader or the feature level is too old to change them.
+/// The settings are fixed by the voters' flags.
 pub async fn configure(
     app: &App,
     caller: Caller,
     requested: PartialSettings,
 ) -> Result<AppReply<Settings>, ApiError> {
-    if requested.history_memory.is_some() {
-        app.require_rule(FeatureLevel::archives_history, caller.deadline).await?;
-    }
     if caller.basis.is_some() {
         // The leader builds the entry and gets only the principal, so a no-op entry verifies the credentials first.
         AppReply::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
@@ -138,10 +135,6 @@ impl From<SettingsError> for ApiError {
                     "all voters run with {flags}, which would override this change; change or remove the flag on every voter, and restart them one at a time"
                 );
                 Self::new(ErrorCode::SetByFlags, detail).with("flags", flags)
-            }
-            SettingsError::OldLeader => {
-                let detail = "the leader runs an older version that cannot change settings; upgrade it, or transfer leadership to another member";
-                Self::new(ErrorCode::NotImplemented, detail)
             }
             SettingsError::Unavailable(unavailable) => unavailable.into(),
         }

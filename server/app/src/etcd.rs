@@ -17,7 +17,7 @@ pub mod watch;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use coracle_store::etcd::{EtcdCommand, FIRST_REVISION};
-use coracle_store::{Action, FeatureLevel, Outcome, Reply, Revision, Selection};
+use coracle_store::{Action, Outcome, Reply, Revision, Selection};
 use tokio::time::Instant;
 
 use crate::request::backoff::Backoff;
@@ -95,10 +95,10 @@ pub fn health_check(name: &str) -> &str {
     }
 }
 
-/// Ensures that all members support the etcd API, and that the revision is not 0, which etcd clients treat as unset.
+/// Ensures that the revision is not 0, which etcd clients treat as unset.
 ///
 /// # Errors
-/// A member runs an older version, or the leader cannot be reached in time.
+/// The leader cannot be reached in time.
 pub async fn ensure_ready(app: &App, caller: &Caller) -> Result<(), ApiError> {
     if app.etcd.returned_revision.load(Ordering::Acquire) == 0 {
         Box::pin(initialize(app, caller)).await
@@ -108,7 +108,6 @@ pub async fn ensure_ready(app: &App, caller: &Caller) -> Result<(), ApiError> {
 }
 
 async fn initialize(app: &App, caller: &Caller) -> Result<(), ApiError> {
-    app.require_rule(FeatureLevel::etcd_commands, caller.deadline).await?;
     if app.revision() < FIRST_REVISION {
         AppReply::of(
             app.propose(caller.unconditional(), Action::Etcd(EtcdCommand::BumpRevision(FIRST_REVISION)))

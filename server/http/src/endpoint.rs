@@ -14,7 +14,6 @@ use axum::extract::Request;
 use axum::handler::Handler;
 use axum::response::Response;
 use coracle_app::auth::audit::Audit;
-use coracle_store::FeatureRule;
 use futures::future::BoxFuture;
 use http::Method;
 
@@ -39,7 +38,6 @@ pub struct Endpoint {
     pub recipe: &'static str,
     pub handler: ErasedHandler,
     pub permission: Permission,
-    pub rule: Option<FeatureRule>,
     pub audit: Audit,
     pub acquires: bool,
     pub urgency: Urgency,
@@ -133,7 +131,6 @@ impl Endpoint {
             recipe: "",
             handler,
             permission,
-            rule: None,
             audit: Audit::Never,
             acquires: false,
             urgency: if method == Method::DELETE { Urgency::Exempt } else { Urgency::Ordinary },

@@ -113,9 +113,6 @@ async fn apply_request(app: &App, node: &Node, request: &AdminTokenRequest) -> R
         match admin::install_admin(app, digest.into(), request.is_bootstrap).await {
             Ok(done) => audit(app, request, done.revision),
             Err(error) if error.code == ErrorCode::AlreadyExists && request.is_bootstrap => {}
-            Err(error) if error.code == ErrorCode::NotImplemented => {
-                return Err("every member must be running this version, without --hold-level".to_owned());
-            }
             Err(error) => return Err(error.detail.clone()),
         }
     }

@@ -49,19 +49,16 @@ async fn write_and_save(cluster: &Cluster, value: &str, count: usize) -> String 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_keeps_the_backups_of_a_cluster_that_lost_its_disks() {
-    // With `--hold-level` there is no incarnation, and one more file marks where the revision fell.
-    for (flags, kept) in [(&[][..], 2), (&["--hold-level"], 3)] {
-        let mut cluster = Cluster::start_with(2, flags).await;
-        let dir = cluster.folder().join("backups");
-        assert!(!write_and_save(&cluster, "precious", 2).await.contains(WARNING));
-        let old = backups(&dir);
-        wipe(&mut cluster);
-        start(&mut cluster).await;
-        assert!(write_and_save(&cluster, "other", 5).await.contains(WARNING));
-        let now = backups(&dir);
-        assert!(old.iter().all(|name| now.contains(name)), "{old:?} {now:?}");
-        assert_eq!(now.len(), 2 + kept, "{old:?} {now:?}");
-    }
+    let mut cluster = Cluster::start(2).await;
+    let dir = cluster.folder().join("backups");
+    assert!(!write_and_save(&cluster, "precious", 2).await.contains(WARNING));
+    let old = backups(&dir);
+    wipe(&mut cluster);
+    start(&mut cluster).await;
+    assert!(write_and_save(&cluster, "other", 5).await.contains(WARNING));
+    let now = backups(&dir);
+    assert!(old.iter().all(|name| now.contains(name)), "{old:?} {now:?}");
+    assert_eq!(now.len(), 4, "{old:?} {now:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -182,15 +182,3 @@ async fn all_members_report_nospace_while_the_rejected_write_would_not_fit() {
     until_alarms(http, &Value::Null).await;
     http.get("/health").expect(200).await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn v2_error_mentions_hold_level() {
-    let cluster = Cluster::start_with(1, &["--hold-level"]).await;
-    let http = cluster.nodes[0].http();
-    for call in [http.get("/v2/keys/k"), http.put("/v2/keys/k?value=1", ""), http.get("/v2/keys/k?wait=true")]
-    {
-        let reply = call.send().await.unwrap();
-        assert_eq!(reply.status, 500, "{reply:?}");
-        assert!(reply.string("cause").contains("--hold-level"), "{reply:?}");
-    }
-}

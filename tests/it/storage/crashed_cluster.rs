@@ -51,7 +51,9 @@ async fn open_without(folder: &Path, absent: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_majority_has_all_acknowledged_writes() {
-    for absent in 0..3 {
-        open_without(&fixtures().join("0.1.7"), absent).await;
+    for release in ["format-1", "0.1.7"] {
+        for absent in 0..3 {
+            open_without(&fixtures().join(release), absent).await;
+        }
     }
 }

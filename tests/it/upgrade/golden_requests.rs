@@ -86,10 +86,6 @@ fn conversations() -> Vec<(String, String)> {
 
 /// One member of this build and one of the release, at the release's feature level.
 async fn mixed_pair(release: Release, old: Version<'_>) -> Cluster {
-    // A cluster that starts with `--hold-level` stays at level 1.
-    if release.level == 1 {
-        return found(&[Version::Holding, old], &[]).await;
-    }
     let mut cluster = start_release(release, old, 2, &[]).await;
     let node = &mut cluster.nodes[0];
     node.kill9();

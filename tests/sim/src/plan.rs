@@ -110,8 +110,7 @@ impl Plan {
         let rng = SeededRng::new(seed).derive("plan");
         let is_upgrade = |kind: &&FaultKind| kind.name == "upgrade";
         let is_older = rng.chance(0.2) || overrides.faults.iter().any(is_upgrade);
-        let build =
-            if is_older { FeatureLevel(rng.draw(1..FeatureLevel::NEWEST.0)) } else { FeatureLevel::NEWEST };
+        let build = if is_older { FeatureLevel::OLDEST_SERVED } else { FeatureLevel::NEWEST };
 
         let kinds = some(
             &rng,

@@ -5,6 +5,7 @@ mod disconnect;
 mod drills;
 mod endurance;
 mod new_member;
+mod rise;
 mod slow;
 mod timing;
 mod validity;

@@ -157,7 +157,7 @@ impl Queue {
         self.client.request_json(ApiCall::settings(self.path(""), reset).json(config)?).await
     }
 
-    /// Changes the settings of flow control that are not `None`, and keeps all others. Requires feature level 8.
+    /// Changes the settings of flow control that are not `None`, and keeps all others.
     pub async fn set_flow(&self, flow: &QueueFlow) -> Result<QueueInfo, Error> {
         self.client.request_json(ApiCall::write(Method::POST, self.path("/flow")).json(flow)?).await
     }
@@ -212,7 +212,6 @@ impl Queue {
     /// Deletes the waiting messages that were sent with `dedup_id`, including those that wait for a retry. If
     /// [`DeleteResult::remaining`] is `Some(0)`, no message with this ID will run.
     ///
-    /// Requires feature level 10. Below 11, it finds only a message that was never delivered, and `remaining` is `None`.
     #[doc(alias = "cancel")]
     pub async fn cancel_waiting(&self, dedup_id: &str) -> Result<DeleteResult, Error> {
         self.client.request_json(self.cancel_call(dedup_id)).await
@@ -233,7 +232,7 @@ impl Queue {
     }
 
     /// Like [`Self::redrive`], but moves only these 1 to 50 dead letters. The IDs are those in the dead-letter queue.
-    /// Check [`RedriveResult::skipped`] for the messages that were not moved. Requires feature level 7.
+    /// Check [`RedriveResult::skipped`] for the messages that were not moved.
     pub async fn redrive_ids(
         &self,
         ids: &[impl AsRef<str>],
@@ -247,7 +246,7 @@ impl Queue {
         self.client.request_json(call.query_some("to", to)).await
     }
 
-    /// Ends the delay or retry backoff of a message. The count is 0 if it has none. Requires feature level 12.
+    /// Ends the delay or retry backoff of a message. The count is 0 if it has none.
     #[doc(alias = "run_now")]
     pub async fn expedite(&self, id: &str) -> Result<RedriveResult, Error> {
         self.client.request_json(self.write_call("/expedite").query("id", id)).await
@@ -354,8 +353,7 @@ fn state_name(state: MessageState) -> &'static str {
 }
 
 impl Receive<Queue> {
-    /// Sets a human-readable name for this receiver, which is shown on its messages while they are in flight. Requires
-    /// feature level 7.
+    /// Sets a human-readable name for this receiver, which is shown on its messages while they are in flight.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.options.owner = Some(owner.into());
         self

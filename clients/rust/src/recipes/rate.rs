@@ -26,7 +26,7 @@ impl Coracle {
 }
 
 /// A handle to one rate limit. It needs no setup, because each take states the rate. All requests can fail with an
-/// [`Error`], and writes require feature level 8.
+/// [`Error`].
 #[derive(Debug, Clone)]
 pub struct RateLimiter {
     client: Coracle,

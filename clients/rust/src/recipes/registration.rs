@@ -233,7 +233,7 @@ impl Registration {
     }
 
     /// Like [`Self::set_status`], with a reason that is stored if the status changes. It is shortened to 256 bytes, and
-    /// control characters become spaces. The cluster ignores the note below feature level 8.
+    /// control characters become spaces.
     pub fn set_status_with_note(&self, status: Status, note: &str) {
         let mut body = lock(&self.shared.body);
         let mut updates = lock(&self.shared.updates);

@@ -21,7 +21,7 @@ impl Coracle {
     }
 }
 
-/// A handle to one schedule. All requests can fail with an [`Error`], and writes require feature level 8.
+/// A handle to one schedule. All requests can fail with an [`Error`].
 ///
 /// Each message has the headers `schedule` (the name), `schedule-run` (the run's stable ID) and `schedule-time`.
 #[derive(Debug, Clone)]

@@ -193,8 +193,7 @@ fn without_delivery_info(info: TopicDeliveryInfo) -> TopicDelivery {
 }
 
 impl Worker<Message> {
-    /// Sets a human-readable name for this worker, which is shown on its messages while they are in flight. Requires
-    /// feature level 7.
+    /// Sets a human-readable name for this worker, which is shown on its messages while they are in flight.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.owner = Some(owner.into());
         self

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::sample::has_missed_probe;
 use super::stalls::is_called_by_majority;
 use crate::messages::progress::ProgressReport;
-use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::state::inner::NodeInner;
 use crate::timing::millis;
 use crate::transport::{CallError, ConnectionClass};
@@ -45,9 +45,8 @@ impl NodeInner {
         self.leader().is_some() && !has_missed_probe(self.timing, self.availability.measured().unconfirmed)
     }
 
-    /// Asks a member for its progress, on the connection that carries only small messages. Returns `Ok(None)` for a
-    /// version that has no such reports.
-    pub async fn ask_progress(&self, peer: NodeId) -> Result<Option<ProgressReport>, CallError> {
+    /// Asks a member for its progress, on the connection that carries only small messages.
+    pub async fn ask_progress(&self, peer: NodeId) -> Result<ProgressReport, CallError> {
         let deadline = Instant::now() + self.timing.leader_silence();
         self.query_progress(peer, ConnectionClass::Control, 0, deadline).await
     }
@@ -59,7 +58,7 @@ impl NodeInner {
         peer: NodeId,
         bytes: u32,
         deadline: Instant,
-    ) -> Result<Option<ProgressReport>, CallError> {
+    ) -> Result<ProgressReport, CallError> {
         self.query_progress(peer, ConnectionClass::Append, bytes, deadline).await
     }
 
@@ -70,9 +69,8 @@ impl NodeInner {
         loop {
             let deadline = Instant::now() + self.timing.read_round_timeout();
             match self.query_progress(former, ConnectionClass::Forward, 0, deadline).await {
-                Ok(None) => return,
-                Ok(Some(report)) if report.applied >= index => return,
-                Ok(Some(report)) if applied < Some(report.applied) => applied = Some(report.applied),
+                Ok(report) if report.applied >= index => return,
+                Ok(report) if applied < Some(report.applied) => applied = Some(report.applied),
                 _ => return self.peers.limit_forwarded(former, Instant::now()),
             }
             tokio::time::sleep(self.timing.read_round_timeout()).await;
@@ -85,12 +83,11 @@ impl NodeInner {
         class: ConnectionClass,
         padding: u32,
         deadline: Instant,
-    ) -> Result<Option<ProgressReport>, CallError> {
+    ) -> Result<ProgressReport, CallError> {
         let request = PeerRequest::Query(PeerQuery::Progress(vec![0; padding as usize].into()));
         let response = self.peers.forward_on(peer, class, deadline, |out| request.encode(out)).await?;
         match PeerResponse::decode(&response) {
-            Some((PeerResponse::Progress(report), _)) => Ok(Some(report)),
-            Some((PeerResponse::Failed(PeerFailure::Unknown), _)) => Ok(None),
+            Some((PeerResponse::Progress(report), _)) => Ok(report),
             _ => Err(CallError::Lost),
         }
     }

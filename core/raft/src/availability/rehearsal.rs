@@ -39,7 +39,7 @@ impl NodeInner {
         let others = membership.voter_ids().filter(|voter| ![self.id, leader].contains(voter));
         let send = |voter| async move {
             let report = self.send_test_bytes(voter, bytes, self.transfer_deadline(voter)).await;
-            Some((voter, report.ok()??))
+            Some((voter, report.ok()?))
         };
 
         let to_leader = async {

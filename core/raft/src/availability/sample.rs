@@ -49,7 +49,7 @@ impl Sample {
     }
 
     pub fn reports(&self) -> impl Iterator<Item = &ProgressReport> {
-        self.peers.values().flatten()
+        self.peers.values()
     }
 
     /// Whether this node and the peers that respond are a majority.
@@ -67,9 +67,9 @@ impl Sample {
     pub fn within_majority<T: Ord + Copy>(
         &self,
         own: T,
-        value_of: impl Fn(Option<&ProgressReport>) -> T,
+        value_of: impl Fn(&ProgressReport) -> T,
     ) -> Option<T> {
-        let peers = self.peers.iter().map(|(id, report)| (value_of(report.as_ref()), *id));
+        let peers = self.peers.iter().map(|(id, report)| (value_of(report), *id));
         let sorted: BTreeSet<_> = peers.chain([(own, self.id)]).collect();
         let mut members = BTreeSet::new();
         sorted.into_iter().find_map(|(value, id)| {
@@ -80,8 +80,7 @@ impl Sample {
 
     /// The longest delay within the fastest majority.
     pub fn majority_delay(&self) -> Duration {
-        let delay_of = |report: Option<&ProgressReport>| report.map_or(Duration::ZERO, ProgressReport::delay);
-        self.within_majority(self.own.delay, delay_of).unwrap_or_default()
+        self.within_majority(self.own.delay, ProgressReport::delay).unwrap_or_default()
     }
 
     /// The bytes of this leader's log that a majority has received in the last second.
@@ -90,8 +89,7 @@ impl Sample {
         // A follower that has the whole log holds nothing up.
         let rate =
             |report: &ProgressReport| if report.log_end.1 >= self.last_log { fastest } else { report.intake };
-        self.within_majority(Reverse(fastest), |report| Reverse(report.map_or(0, rate)))
-            .map_or(0, |rate| rate.0)
+        self.within_majority(Reverse(fastest), |report| Reverse(rate(report))).map_or(0, |rate| rate.0)
     }
 }
 
@@ -140,14 +138,14 @@ pub mod fixture {
             voters: vec![BTreeSet::from([1, 2, 3])],
             leader: Some(1),
             own: Measurements { is_answered: true, ..Measurements::default() },
-            peers: (1..=3).filter(|peer| *peer != id).map(|peer| (peer, Some(report(peer)))).collect(),
+            peers: (1..=3).filter(|peer| *peer != id).map(|peer| (peer, report(peer))).collect(),
             ..Sample::default()
         }
     }
 
     impl Sample {
         pub fn peer(&mut self, id: NodeId) -> &mut ProgressReport {
-            self.peers.get_mut(&id).unwrap().as_mut().unwrap()
+            self.peers.get_mut(&id).unwrap()
         }
     }
 }

@@ -105,16 +105,15 @@ pub fn is_called_by_majority(sample: &Sample) -> bool {
 }
 
 /// For how long a follower has been unable to call this leader. Probes that wait behind other traffic do not count.
-fn cannot_call_for(sample: &Sample, report: Option<&ProgressReport>) -> Duration {
+fn cannot_call_for(sample: &Sample, report: &ProgressReport) -> Duration {
     let is_busy = sample.own.intake.max(sample.replication_rate()) >= BUSY_BYTES_PER_SECOND;
-    let is_queued = |report: &&ProgressReport| report.is_answered && is_busy;
-    report.filter(|report| !is_queued(report)).map_or(Duration::ZERO, ProgressReport::unconfirmed)
+    if report.is_answered && is_busy { Duration::ZERO } else { report.unconfirmed() }
 }
 
 /// For how long calls have failed for a majority, or for a follower that may be the first to notice.
 fn calls_fail_for(sample: &Sample) -> Duration {
     let majority = sample.within_majority(Duration::ZERO, |report| cannot_call_for(sample, report));
-    let each = sample.reports().map(|report| cannot_call_for(sample, Some(report)));
+    let each = sample.reports().map(|report| cannot_call_for(sample, report));
     let recent = each.filter(|lasted| *lasted < sample.timing.scale(OWN_LINK_AFTER));
     recent.chain(majority).max().unwrap_or_default()
 }
@@ -136,7 +135,7 @@ pub fn find_successors(
     let (cause, lasted) = causes.into_iter().max_by_key(|(_, lasted)| *lasted)?;
 
     let is_faster = |id: &NodeId, report: &ProgressReport| {
-        let latest = sample.peers.get(id).and_then(Option::as_ref).unwrap_or(report);
+        let latest = sample.peers.get(id).unwrap_or(report);
         // The load that keeps this node's CPU busy would move to its successor.
         let delay = report.delay().max(latest.delay()).max(sample.own.cpu_delay);
         let explained =
@@ -170,7 +169,7 @@ pub fn find_successors(
 fn is_callable(sample: &Sample, rehearsals: &BTreeMap<NodeId, Rehearsal>) -> bool {
     let limit = sample.timing.scale(STALL_LIMIT);
     let can_call = |id: &NodeId| {
-        cannot_call_for(sample, sample.peers[id].as_ref()) < limit
+        cannot_call_for(sample, &sample.peers[id]) < limit
             && rehearsals.get(id).is_none_or(|rehearsal| rehearsal.reaches_leader)
     };
     let callers = sample.peers.keys().copied().filter(can_call).chain([sample.id]).collect();

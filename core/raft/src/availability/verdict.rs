@@ -57,7 +57,8 @@ impl Verdict {
 
         // During an election, no node can catch up.
         let step = if sample.leader.is_some() { sample.step } else { Duration::ZERO };
-        let lag = self.lag.observe(sample.applied, applied_by_others(sample), step);
+        let applied_by_others = sample.reports().map(|report| report.applied).max().unwrap_or(0);
+        let lag = self.lag.observe(sample.applied, applied_by_others, step);
         let behind = self.is_behind(sample, lag).then_some(Outage::Behind);
 
         self.outage = lost_contact.or(cannot_read).or(behind);
@@ -96,10 +97,8 @@ impl Verdict {
             && sample.last_log > applied
             && sample.replication_rate() < IDLE_BYTES_PER_SECOND;
         self.standstill = (sample.applied, if is_waiting { lasted + sample.step } else { Duration::ZERO });
-        let delay_of = |report: &Option<ProgressReport>| match report {
-            Some(report) if !report.needs_snapshot(sample.purged) => report.delay(),
-            // An older version may be slow too.
-            _ => HUNG,
+        let delay_of = |report: &ProgressReport| {
+            if report.needs_snapshot(sample.purged) { HUNG } else { report.delay() }
         };
         // The entry may wait for any follower, because the others may not receive it.
         let delay = sample.peers.values().map(delay_of).fold(sample.own.delay, Duration::max);
@@ -118,13 +117,6 @@ impl Verdict {
             && self.kept_up_for < scale(BUSY_LAG);
         (exceeds_limit || is_recovering) && !InjectedBug::StuckNodeServes.is_on()
     }
-}
-
-/// An older leader reports only what is committed. Under overload, that is ahead of what any node has applied.
-fn applied_by_others(sample: &Sample) -> u64 {
-    let has_older_leader = sample.leader.is_some_and(|leader| sample.peers.get(&leader) == Some(&None));
-    let fallback = if has_older_leader && sample.own.cpu_delay < BUSY_DELAY { sample.read_index } else { 0 };
-    sample.reports().map(|report| report.applied).fold(fallback, u64::max)
 }
 
 /// Returns `None` if probes succeed, or fail only because the cluster is slow.
@@ -154,7 +146,7 @@ fn why_probes_fail(sample: &Sample) -> Option<Outage> {
         return Some(if others_are_served { Outage::LeaderUnheard } else { Outage::NoLeader });
     };
 
-    let report = sample.peers.get(&leader).copied().flatten();
+    let report = sample.peers.get(&leader);
     let is_busy = sample.own.cpu_delay >= BUSY_DELAY
         || report.is_some_and(|it| it.intake >= BUSY_BYTES_PER_SECOND || it.delay() >= BUSY_DELAY);
     let leader_works = sample.own.is_answered && report.is_none_or(|it| it.can_serve);

@@ -3,7 +3,6 @@
 //! Log time absorbs drift and the downtime of the whole cluster. Any other difference means that the clocks were set,
 //! and is committed as a correction, which moves no timer.
 //!
-//! Older versions do not report their clocks, and are left out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime::wall_clock;
 use crate::state::inner::NodeInner;
 use crate::state::log_clock::reached_by_majority;
@@ -145,6 +144,7 @@ async fn follow(node: &NodeInner, poll: &Poll, may_advance: bool) {
     }
 }
 
+/// Whether the log accepts corrections. This is also needed before the level has risen to one that is served.
 fn can_correct(node: &NodeInner) -> bool {
     !node.shared.is_epoch_pending() && node.shared.read().store.level().corrects_clocks()
 }
@@ -185,9 +185,9 @@ async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: 
     let mut walls = BTreeMap::new();
     let mut until = deadline;
     while let Ok(Some((voter, response))) = tokio::time::timeout_at(until, responses.next()).await {
-        let Ok(wall) = response else { continue };
+        let Some(wall) = response else { continue };
         silent -= 1;
-        walls.extend(wall.map(|wall| (voter, (wall, Instant::now()))));
+        walls.insert(voter, (wall, Instant::now()));
 
         if in_haste && silent <= minority {
             let wall_times = || walls.values().map(|(wall, _)| wall.0);
@@ -224,15 +224,14 @@ async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: 
     Some(Poll { offset, ahead: of_majority(1), behind, clocks })
 }
 
-/// Reads a voter's wall clock. Returns `Ok(None)` if the voter responds but does not support the query.
-async fn read_clock(node: &NodeInner, voter: NodeId, deadline: Instant) -> Result<Option<Timestamp>, ()> {
+/// Reads a voter's wall clock. Returns `None` if the voter does not respond.
+async fn read_clock(node: &NodeInner, voter: NodeId, deadline: Instant) -> Option<Timestamp> {
     if voter == node.id {
-        return Ok(Some(wall_clock()));
+        return Some(wall_clock());
     }
     match node.call_peer(voter, &PeerRequest::Query(PeerQuery::WallClock), deadline).await {
-        Ok(PeerResponse::WallClock(wall)) => Ok(Some(wall)),
-        Ok(PeerResponse::Failed(PeerFailure::Unknown)) => Ok(None),
-        _ => Err(()),
+        Ok(PeerResponse::WallClock(wall)) => Some(wall),
+        _ => None,
     }
 }
 

@@ -38,8 +38,7 @@ pub async fn run(node: Arc<NodeInner>) {
             let is_full = node.is_full();
             let target = {
                 let applied = node.shared.read();
-                let has_no_space =
-                    !applied.store.level().archives_history() || node.history_budget.get().available == 0;
+                let has_no_space = node.history_budget.get().available == 0;
                 // A compaction that discards nothing still evicts a batch.
                 let evicts = applied.store.is_tail_too_large() && !node.shared.archive.has_backlog();
                 next_compaction(&applied.store, revision, now, is_full && has_no_space)

@@ -1,21 +1,22 @@
 //! Raises the feature level to the highest one that every member supports. Only the leader proposes this.
 //!
-//! An unreachable member might run an older version, so the level does not rise until that member responds or is
-//! removed. The exception is a new cluster, which does not wait for members that have not started yet. It rejects
-//! older versions as peers instead.
+//! An unreachable member might run the previous release, so the level does not rise until that member responds or is
+//! removed. A member started with `--hold-level` reports the current level as its highest, so that it can be downgraded.
 //!
-//! A member started with `--hold-level` reports the current level as its highest, so that it can be downgraded.
+//! Below the oldest served level, which is where a new cluster and the data of older releases begin, a majority is enough.
+//! A member that runs an older release stops at the raise (`docs/internals/design/state-machine.md`).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Action, Command, FeatureLevel, InjectedBug, Principal, Revision};
+use coracle_store::{Action, Command, FeatureLevel, InjectedBug, Principal};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::errors::Unavailable;
-use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
+use crate::request::confirm_leader::is_quorum;
 use crate::runtime;
 use crate::state::inner::NodeInner;
 use crate::types::{NodeId, Payload};
@@ -25,6 +26,9 @@ const TICK: Duration = Duration::from_secs(1);
 /// The basis of the time for which this may delay a new leader's first writes.
 const ELECTION_WAIT: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The highest level that each member accepts, or `None` if it has not responded.
+type Offers = BTreeMap<NodeId, Option<FeatureLevel>>;
 
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
@@ -44,22 +48,61 @@ pub async fn run(node: Arc<NodeInner>) {
     }
 }
 
-/// Runs before a new leader accepts requests, so that its first writes use the highest possible feature level.
-pub async fn on_elected(node: &NodeInner) {
-    // Wait longer in a new cluster, which would otherwise stay at its initial level for as long as a member is down.
-    let max_wait = node.timing.with_round_trips(if is_new(node) { TICK } else { ELECTION_WAIT }, 2);
+/// Runs before a new leader accepts requests, so that its first writes use the highest possible feature level. Returns
+/// `false` if it lost leadership below the oldest served level, in which case it must not serve as the leader.
+pub async fn on_elected(node: &NodeInner) -> bool {
+    while !node.shared.is_level_served() {
+        if !node.raft.is_leader() || node.shared.stopping() {
+            return false;
+        }
+        // Every log begins at level 1, so the level is known only once the entries of earlier terms are applied.
+        if has_applied_own_term(node) && !node.shared.is_level_served() {
+            raise_with_majority(node).await;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+
+    let max_wait = node.timing.with_round_trips(ELECTION_WAIT, 2);
     let raised = async {
         // The first entry of a term may be refused for a moment.
         while matches!(raise(node, max_wait).await, RaiseOutcome::NotYet) {
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            sleep(RETRY_INTERVAL).await;
         }
     };
     let _ = timeout(2 * max_wait, raised).await;
+    true
 }
 
 /// Returns the highest feature level that this node accepts.
 pub fn offered(node: &NodeInner) -> FeatureLevel {
-    if node.holds_feature_level { node.shared.read().store.level() } else { runtime::newest_level() }
+    if node.holds_feature_level {
+        node.shared.read().store.level().max(runtime::oldest_served_level())
+    } else {
+        runtime::newest_level()
+    }
+}
+
+fn has_applied_own_term(node: &NodeInner) -> bool {
+    let term = node.raft.metrics().borrow_watched().current_term;
+    node.shared.read().position.is_some_and(|applied| applied.leader_id.term == term)
+}
+
+/// Raises the level to one that is served. If too few voters support that, an older one gets the leadership, so that
+/// those keep serving.
+async fn raise_with_majority(node: &NodeInner) {
+    let max_wait = node.timing.with_round_trips(TICK, 2);
+    let offers = collect_offers(node, max_wait).await.into_iter();
+    let (current, older): (BTreeMap<_, _>, BTreeMap<_, _>) = offers
+        .filter_map(|(member, level)| Some((member, level?)))
+        .partition(|(_, level)| *level >= runtime::oldest_served_level());
+
+    let membership = node.raft.metrics().borrow_watched().membership_config.clone();
+    let is_majority = is_quorum(membership.get_joint_config(), &current.keys().copied().collect());
+    if let Some(level) = current.into_values().min().filter(|_| is_majority) {
+        let _ = timeout(max_wait, propose(node, level)).await;
+    } else if let Some(voter) = membership.voter_ids().find(|voter| older.contains_key(voter)) {
+        let _ = node.raft.trigger().transfer_leader(voter).await;
+    }
 }
 
 enum RaiseOutcome {
@@ -70,69 +113,60 @@ enum RaiseOutcome {
     NotYet,
 }
 
+/// Raises the level if all members support a higher one.
 async fn raise(node: &NodeInner, max_wait: Duration) -> RaiseOutcome {
     let level = || node.shared.read().store.level();
     if level() >= runtime::newest_level() {
         return RaiseOutcome::Done;
     }
 
-    let queried_peers = peers(node);
-    let (common, behind) = common_level(node, &queried_peers, max_wait).await;
-    if common <= level() {
+    let offers = collect_offers(node, max_wait).await;
+    let counted =
+        offers.iter().filter(|(_, offer)| offer.is_some() || !InjectedBug::LevelRaisedEarly.is_on());
+    let lowest = counted.map(|(member, offer)| (*offer, *member)).min();
+    let Some((common, behind)) = lowest else { return RaiseOutcome::NotYet };
+    let Some(common) = common.filter(|common| *common > level()) else {
         return RaiseOutcome::WaitsFor(behind);
-    }
+    };
 
     // A raise can change the default settings. A concurrent change would write the old ones back.
     let _settings = node.settings_lock.lock().await;
     // A member that has joined in the meantime may run any version.
-    if peers(node) != queried_peers {
-        return RaiseOutcome::NotYet;
+    if members(node).iter().eq(offers.keys()) && propose(node, common).await {
+        RaiseOutcome::Done
+    } else {
+        RaiseOutcome::NotYet
     }
+}
 
-    let principal = Principal("cluster".into());
-    let idempotency = None;
-    let guards = Vec::new();
-    let command = Command { principal, idempotency, guards, action: Action::RaiseLevel(common) };
+/// Returns whether the entry was committed.
+async fn propose(node: &NodeInner, level: FeatureLevel) -> bool {
+    let action = Action::RaiseLevel(level);
+    let command = Command { principal: Principal::cluster(), idempotency: None, guards: Vec::new(), action };
     let payload = Payload { time: node.shared.clock.stamp(), command: command.encode().into() };
-    if node.raft.client_write(payload).await.is_err() {
-        return RaiseOutcome::NotYet;
+    let is_committed = node.raft.client_write(payload).await.is_ok();
+    if is_committed {
+        tracing::info!(level = level.0, "raised the feature level");
     }
-
-    tracing::info!(level = common.0, "raised the feature level; all members support it");
-    RaiseOutcome::Done
+    is_committed
 }
 
-/// Returns whether nothing has ever been written to the store.
-fn is_new(node: &NodeInner) -> bool {
-    node.shared.read().store.revision() == Revision(0)
-}
-
-fn peers(node: &NodeInner) -> Vec<NodeId> {
+fn members(node: &NodeInner) -> BTreeSet<NodeId> {
     let membership = node.raft.metrics().borrow_watched().membership_config.clone();
-    membership.membership().nodes().map(|(id, _)| *id).filter(|id| *id != node.id).collect()
+    membership.membership().nodes().map(|(id, _)| *id).chain([node.id]).collect()
 }
 
-/// Returns the highest level that all members support, and a member that supports no higher one. In a new cluster,
-/// unreachable members are ignored.
-async fn common_level(node: &NodeInner, peers: &[NodeId], max_wait: Duration) -> (FeatureLevel, NodeId) {
-    let is_new = is_new(node) || InjectedBug::LevelRaisedEarly.is_on();
-    let known = join_all(peers.iter().map(|&peer| async move {
-        let level = match node
-            .call_peer(peer, &PeerRequest::Query(PeerQuery::FeatureLevel), Instant::now() + max_wait)
-            .await
-        {
-            Ok(PeerResponse::FeatureLevel(level)) => level,
-            // An older version is rejected in the handshake. One that is already connected would keep using its own
-            // rules.
-            Ok(PeerResponse::Failed(PeerFailure::NotLeader)) | Err(Unavailable::CommitTimeout)
-                if is_new && !node.peers.is_legacy_version(peer) =>
-            {
-                runtime::newest_level()
-            }
-            _ => FeatureLevel::FIRST,
-        };
-        (level, peer)
-    }));
-
-    known.await.into_iter().fold((offered(node), node.id), std::cmp::min)
+async fn collect_offers(node: &NodeInner, max_wait: Duration) -> Offers {
+    let query = PeerRequest::Query(PeerQuery::FeatureLevel);
+    let deadline = Instant::now() + max_wait;
+    let offer_of = async |member| {
+        if member == node.id {
+            return (member, Some(offered(node)));
+        }
+        match node.call_peer(member, &query, deadline).await {
+            Ok(PeerResponse::FeatureLevel(level)) => (member, Some(level)),
+            _ => (member, None),
+        }
+    };
+    join_all(members(node).into_iter().map(offer_of)).await.into_iter().collect()
 }

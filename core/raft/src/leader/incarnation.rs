@@ -43,8 +43,7 @@ pub async fn on_elected(node: &NodeInner) {
 }
 
 fn is_missing(node: &NodeInner) -> bool {
-    let store = &node.shared.read().store;
-    store.level().incarnations() && store.incarnation().is_none()
+    node.shared.read().store.incarnation().is_none()
 }
 
 /// Returns whether the entry was committed.

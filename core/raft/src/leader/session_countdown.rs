@@ -35,7 +35,7 @@ pub fn inherit(
     let now = Instant::now();
     let store = &applied.store;
     let previous = node.shared.previous_term();
-    let can_list = store.level().counts_down_sessions() && !InjectedBug::FlappingRenewsSessions.is_on();
+    let can_list = !InjectedBug::FlappingRenewsSessions.is_on();
 
     let mut table = SessionDeadlines::new(term.term, node.timing, now);
     let mut to_list = Vec::new();

@@ -2,7 +2,6 @@
 //! a command.
 //!
 //! Only the leader proposes settings, one change at a time, so that concurrent changes do not overwrite each other.
-//! Older versions do not report their flags, so flags have no effect while such a member is a voter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,7 +104,7 @@ async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool)
         let store = &node.shared.read().store;
         let mut settings = store.settings().clone();
         if is_new_cluster {
-            settings = node.bootstrap_settings.at(store.level()).apply_to(&settings);
+            settings = node.bootstrap_settings.apply_to(&settings);
         }
         collected.common.apply_to(&settings)
     };
@@ -163,21 +162,17 @@ async fn collect_flags(node: &NodeInner, max_wait: Duration) -> VoterFlags {
 
     let responses = join_all(membership.voter_ids().map(async |voter| {
         if voter == node.id {
-            return Some(node.effective_flags());
+            return Some(node.settings_flags.clone());
         }
         match node.call_peer(voter, &query, deadline).await {
             Ok(PeerResponse::Settings(flags)) => Some(flags),
-            // The voter runs an older version.
-            Ok(PeerResponse::Failed(PeerFailure::Unknown)) => Some(PartialSettings::default()),
             _ => None,
         }
     }));
     let responses = responses.await;
 
-    let flags =
+    let common =
         responses.iter().flatten().cloned().reduce(|all, one| all.intersection(&one)).unwrap_or_default();
-    // A voter may have applied a raise of the feature level that this node has not.
-    let common = flags.at(node.shared.read().store.level());
     VoterFlags { common, responses: responses.iter().flatten().count(), voters: responses.len() }
 }
 
@@ -230,26 +225,12 @@ async fn propose(
 }
 
 impl NodeInner {
-    /// Returns the settings that this node's flags ask for at the current feature level.
-    pub fn effective_flags(&self) -> PartialSettings {
-        self.settings_flags.at(self.shared.read().store.level())
-    }
-
     /// Asks the leader to change cluster settings.
     pub async fn configure(
         self: &Arc<Self>,
         change: SettingsChange,
         deadline: Instant,
     ) -> Result<Reply, SettingsError> {
-        // Probe first: a leader of an older version would respond to the change as if its outcome were unknown.
-        let query = PeerRequest::Query(PeerQuery::Settings(None));
-        if let Some(leader) = self.leader().filter(|leader| *leader != self.id)
-            && let Ok(PeerResponse::Failed(PeerFailure::Unknown)) =
-                self.call_peer(leader, &query, deadline).await
-        {
-            return Err(SettingsError::OldLeader);
-        }
-
         match self.query_leader(PeerQuery::Settings(Some(Box::new(change))), deadline).await {
             Ok(PeerResponse::Reply(reply, _)) => Ok(reply),
             Ok(PeerResponse::Settings(flags)) => Err(SettingsError::Flags(flags)),
@@ -282,7 +263,7 @@ fn compare(one: &Settings, other: &Settings) -> Vec<FlagMismatch> {
 
 fn differences(node: &NodeInner) -> Vec<FlagMismatch> {
     let settings = node.shared.read().store.settings().clone();
-    compare(&node.effective_flags().apply_to(&settings), &settings)
+    compare(&node.settings_flags.apply_to(&settings), &settings)
 }
 
 /// Logs the settings that differ from their defaults although this node has no flag for them.
@@ -291,9 +272,9 @@ fn log_inherited(node: &NodeInner) {
         let applied = node.shared.read();
         (applied.store.settings().clone(), applied.store.level())
     };
-    let defaults = node.bootstrap_settings.at(level).apply_to(&Settings::default_at(level));
+    let defaults = node.bootstrap_settings.apply_to(&Settings::default_at(level));
     // A setting that has a flag is equal on both sides.
-    let flags = node.effective_flags();
+    let flags = &node.settings_flags;
     for (flag, in_force, default) in compare(&flags.apply_to(&settings), &flags.apply_to(&defaults)) {
         tracing::info!(
             flag,

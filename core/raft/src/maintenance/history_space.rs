@@ -39,13 +39,7 @@ pub async fn run(node: Arc<NodeInner>) {
 
     while !node.shared.stopping() {
         tick.tick().await;
-        let state_bytes = {
-            let applied = node.shared.read();
-            if !applied.store.level().archives_history() {
-                continue;
-            }
-            applied.bytes()
-        };
+        let state_bytes = node.shared.read().bytes();
 
         // Read before the free space, so that files which are deleted in between are not missed by both.
         let history_bytes = node.shared.archive.stats().disk_bytes;

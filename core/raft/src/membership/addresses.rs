@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::is_loopback;
 use crate::bootstrap::data_dir;
-use crate::errors::{MemberError, StartError};
+use crate::errors::StartError;
 use crate::messages::notice::AddressNotice;
 use crate::options::Options;
 use crate::state::inner::NodeInner;
@@ -151,22 +151,6 @@ impl NodeInner {
             (peer, own.client),
             Some(own.since),
         ));
-    }
-
-    /// Records a member's client URL on the leader. Older versions announce only this, and send no notices.
-    pub async fn set_client_url_on_leader(
-        &self,
-        id: NodeId,
-        client: String,
-        deadline: Instant,
-    ) -> Result<NodeId, MemberError> {
-        let membership = self.shared.read().membership.clone();
-        let known = membership.membership().get_node(&id).ok_or(MemberError::Unknown(id))?;
-        if known.client != client {
-            let member = Member { client, ..known.clone() };
-            self.write_members(&ChangeMembers::SetNodes(BTreeMap::from([(id, member)])), deadline).await?;
-        }
-        Ok(id)
     }
 
     /// Writes the announced addresses to the membership. Runs on the leader.

@@ -61,9 +61,6 @@ impl NodeInner {
                 PeerQuery::Promote(id) => node.promote_on_leader(id, deadline).await,
                 PeerQuery::Remove(id) => node.remove_on_leader(id, deadline).await,
                 PeerQuery::Transfer(id) => node.transfer_on_leader(id, deadline).await,
-                PeerQuery::SetClientUrl(id, client) => {
-                    node.set_client_url_on_leader(id, client, deadline).await
-                }
                 _ => Err(MemberError::Busy),
             }
         });
@@ -326,7 +323,7 @@ impl NodeInner {
             .collect()
     }
 
-    /// Probes a member. Any response counts, including that of an older version that does not know the query.
+    /// Probes a member. Any response counts.
     async fn is_responsive(&self, id: NodeId) -> bool {
         let deadline = Instant::now() + self.timing.with_round_trips(PROBE_TIMEOUT, 3);
         let mut answered = id == self.id;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::messages::gossip::Gossip;
 use crate::messages::notice::AddressNotice;
-use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::state::inner::NodeInner;
 use crate::state::peer_tracker::BOOTSTRAPPED_AGAIN;
 use crate::storage::rejection::RejectionKind;
@@ -173,15 +173,10 @@ async fn exchange_with(node: &NodeInner, peers: &[NodeId], gossip: &Gossip) -> b
 
     let mut answered = false;
     while let Some((peer, response)) = queries.next().await {
-        if matches!(response, Ok(PeerResponse::Gossip(_) | PeerResponse::Failed(PeerFailure::Unknown))) {
+        if let Ok(PeerResponse::Gossip(gossip)) = response {
             node.shared.baseline.record_response(peer);
-        }
-        answered |= matches!(response, Ok(PeerResponse::Gossip(_)));
-        match response {
-            Ok(PeerResponse::Gossip(gossip)) => node.receive_gossip(gossip),
-            // An older version does not support gossip.
-            Ok(PeerResponse::Failed(PeerFailure::Unknown)) => node.peer_tracker.mark_verified(peer),
-            _ => {}
+            node.receive_gossip(gossip);
+            answered = true;
         }
     }
     answered

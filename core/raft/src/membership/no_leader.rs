@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::event_log::MemberEventLog;
+use crate::runtime;
 use crate::state::inner::NodeInner;
 use crate::status::{MemberStatus, Outage};
 
@@ -29,6 +30,13 @@ impl NodeInner {
         }
         if self.disk.is_installing() {
             return Some("no contact with the leader while this node installs its snapshot".to_owned());
+        }
+        if self.known_leader().is_some() && !self.shared.is_level_served() {
+            return Some(format!(
+                "this node does not serve until its data has risen from feature level {} to {}. If that does not happen, the other members run a release before the previous one: upgrade them too, as docs/operations/upgrade.md describes",
+                self.shared.read().store.level().0,
+                runtime::oldest_served_level().0
+            ));
         }
         if let Some(outage @ (Outage::CannotCallLeader | Outage::CannotCommit)) = self.availability.outage() {
             return Some(format!("no leader that works: this node {}", self.explain(outage)));

@@ -23,10 +23,7 @@ impl NodeInner {
             return Some("no contact with a leader yet".to_owned());
         }
 
-        let (membership, level) = {
-            let applied = self.shared.read();
-            (applied.membership.clone(), applied.store.level())
-        };
+        let membership = self.shared.read().membership.clone();
         let Some(recorded) = membership.membership().get_node(&self.id) else {
             return Some("this node has not applied its own admission yet".to_owned());
         };
@@ -34,8 +31,7 @@ impl NodeInner {
             return Some("this node is a learner, and has asked to be promoted to a voter".to_owned());
         }
 
-        // Below level 2, the leader may be a version that does not record addresses.
-        if !level.records_addresses() || membership.membership().nodes().count() == 1 {
+        if membership.membership().nodes().count() == 1 {
             return None;
         }
 

@@ -17,7 +17,7 @@ use crate::availability::probe::LARGE_PACKET_BYTES;
 use crate::errors::Unavailable;
 use crate::leader::clocks::is_off;
 use crate::messages::health::HealthReport;
-use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime::files::DiskSpace;
 use crate::runtime::{self, wall_clock};
 use crate::state::inner::NodeInner;
@@ -36,8 +36,6 @@ const SILENT_AFTER: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberHealth {
     Reported(Box<HealthReport>),
-    /// The member responded, but runs a version without health reports.
-    OlderVersion,
     /// The member did not respond, for this reason.
     Unreachable(String),
 }
@@ -56,7 +54,7 @@ impl NodeInner {
         join_all(self.members().into_iter().map(query)).await
     }
 
-    /// Returns the members that report no full disk and more free space than this node, or that are too old to report it.
+    /// Returns the members that report no full disk and more free space than this node.
     pub async fn members_with_space(&self) -> Vec<NodeId> {
         let members = self.gather_health().await;
         let own_space = members.iter().find_map(|(id, health)| match health {
@@ -69,7 +67,6 @@ impl NodeInner {
                 !report.is_disk_full
                     && report.disk_free_bytes.zip(own_space).is_none_or(|(theirs, own)| theirs > own)
             }
-            MemberHealth::OlderVersion => true,
             MemberHealth::Unreachable(_) => false,
         };
         members.iter().filter(|(_, health)| has_space(health)).map(|(id, _)| *id).collect()
@@ -82,8 +79,6 @@ impl NodeInner {
 
         match self.call_peer(member, &PeerRequest::Query(PeerQuery::Health), deadline).await {
             Ok(PeerResponse::Health(report)) => MemberHealth::Reported(report),
-            // This is how every version responds to a query that it does not know.
-            Ok(PeerResponse::Failed(PeerFailure::Unknown)) => MemberHealth::OlderVersion,
             _ => {
                 let error = self.peers.connection_error(member).unwrap_or_else(|| "no response".to_owned());
                 MemberHealth::Unreachable(if self.peers.is_pinged_by(member) {

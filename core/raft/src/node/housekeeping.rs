@@ -41,8 +41,7 @@ pub async fn mirror_raft_state(node: Arc<NodeInner>) {
         if server.current_leader != known && server.current_leader == Some(node.id) {
             node.peer_tracker.succession.cleared().await;
             clocks::on_elected(&node).await;
-            if epoch::on_elected(&node).await {
-                feature_level::on_elected(&node).await;
+            if epoch::on_elected(&node).await && feature_level::on_elected(&node).await {
                 incarnation::on_elected(&node).await;
                 settings::on_elected(&node).await;
             } else {

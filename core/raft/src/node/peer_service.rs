@@ -284,7 +284,7 @@ impl NodeInner {
             PeerQuery::Resigned(resignation) => {
                 return PeerResponse::LogEnd(self.on_resignation(resignation).await);
             }
-            PeerQuery::Settings(None) => return PeerResponse::Settings(self.effective_flags()),
+            PeerQuery::Settings(None) => return PeerResponse::Settings(self.settings_flags.clone()),
             _ => {}
         }
 
@@ -308,8 +308,7 @@ impl NodeInner {
             PeerQuery::AddLearner(_)
             | PeerQuery::Promote(_)
             | PeerQuery::Remove(_)
-            | PeerQuery::Transfer(_)
-            | PeerQuery::SetClientUrl(..) => self.change_members_on_leader(query, deadline).await,
+            | PeerQuery::Transfer(_) => self.change_members_on_leader(query, deadline).await,
             PeerQuery::Settings(Some(change)) => settings::change_on_leader(self, *change, deadline).await,
             PeerQuery::Hashes
             | PeerQuery::FeatureLevel

@@ -33,7 +33,7 @@ use openraft::{RaftState, ServerState};
 use tokio::time::{Instant, timeout_at};
 
 use crate::errors::Unavailable;
-use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse, VoterLog};
+use crate::messages::{PeerQuery, PeerRequest, PeerResponse, VoterLog};
 use crate::state::committed_log::contradicts;
 use crate::state::inner::NodeInner;
 use crate::state::raft_state;
@@ -77,15 +77,14 @@ impl NodeInner {
             return self.confirm_leadership().await;
         }
 
-        // A leader up to 0.1.3 may have to finish one quorum round and then run another.
+        // The leader may have to finish one quorum round and then run another.
         let timeout = self.timing.read_round_timeout();
         let rounds = 2 * self.peers.round_trip(leader).unwrap_or_default();
         let deadline = Instant::now() + timeout + rounds.min(timeout);
 
         let term = self.voted_term();
         let earlier = self.committed_log().last().filter(|id| id.leader_id.term != term);
-        let sends_term = earlier.is_none() && self.shared.read().store.level().confirms_reads_by_request();
-        let query = if sends_term { PeerQuery::ReadIndexWithTerm(term) } else { PeerQuery::ReadIndex };
+        let query = if earlier.is_none() { PeerQuery::ReadIndexWithTerm(term) } else { PeerQuery::ReadIndex };
 
         match self.call_peer(leader, &PeerRequest::Query(query), deadline).await {
             Ok(PeerResponse::ReadIndex(index)) => {
@@ -162,10 +161,6 @@ impl NodeInner {
                 self.agrees_with(log, vote).await.then_some(term)
             }
             Ok(PeerResponse::VotedTerm(term, _)) => Some(term),
-            // An older version does not know the query, so send it an empty append instead.
-            Ok(PeerResponse::Failed(PeerFailure::Unknown)) => {
-                self.peers.newest_term(voter, vote, deadline).await
-            }
             _ => None,
         }
     }

@@ -283,7 +283,8 @@ impl NodeInner {
             match timeout_at(deadline, self.barrier.join()).await.map_err(|_| Unavailable::NoLeader)? {
                 None => return Err(Unavailable::ShuttingDown),
                 Some(Ok(index)) => {
-                    return self.shared.index.wait(index, deadline).await.map_err(|_| Unavailable::Behind);
+                    self.shared.index.wait(index, deadline).await.map_err(|_| Unavailable::Behind)?;
+                    return if self.shared.is_level_served() { Ok(()) } else { Err(Unavailable::NoLeader) };
                 }
                 Some(Err(Unavailable::NoLeader)) => self.wait_for_leader(deadline).await?,
                 Some(Err(other)) => return Err(other),

@@ -115,3 +115,8 @@ pub(crate) fn uptime() -> Option<i64> {
 pub(crate) fn newest_level() -> FeatureLevel {
     simulated().map_or(FeatureLevel::NEWEST, |process| process.newest_level())
 }
+
+/// Returns the lowest feature level at which this build serves clients.
+pub(crate) fn oldest_served_level() -> FeatureLevel {
+    FeatureLevel::OLDEST_SERVED.min(newest_level())
+}

@@ -12,8 +12,8 @@ use crate::messages::progress::ProgressReport;
 use crate::status::Outage;
 use crate::types::NodeId;
 
-/// The latest report of each voter that responds. It is `None` for a version that has no such reports.
-pub type PeerReports = BTreeMap<NodeId, Option<ProgressReport>>;
+/// The latest report of each voter that responds.
+pub type PeerReports = BTreeMap<NodeId, ProgressReport>;
 
 /// Whether this node can serve, and how far it and its peers have progressed.
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub struct Availability {
     /// This node has applied every write that was acknowledged before this moment.
     fresh: Mutex<Option<Instant>>,
     measured: Mutex<Measurements>,
-    peers: Mutex<BTreeMap<NodeId, (Instant, Option<ProgressReport>)>>,
+    peers: Mutex<BTreeMap<NodeId, (Instant, ProgressReport)>>,
     /// For how long this leader has been held up, while it is.
     pub stalls: watch::Sender<Option<Stalls>>,
     resignation: Mutex<Option<(Instant, Stall)>>,
@@ -145,7 +145,7 @@ impl Availability {
         *lock(&self.measured) = measured;
     }
 
-    pub fn record_report(&self, peer: NodeId, report: Option<ProgressReport>) {
+    pub fn record_report(&self, peer: NodeId, report: ProgressReport) {
         lock(&self.peers).insert(peer, (Instant::now(), report));
     }
 

@@ -121,9 +121,11 @@ impl NodeInner {
     }
 
     /// Returns the leader to send requests to. A node that is cut off has none, although Raft may keep one indefinitely.
+    /// Nor has a node below the oldest served level, because its requests may need rules that the leader lacks.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.known_leader().filter(|_| !self.availability.outage().is_some_and(Outage::is_cut_off))
+        let is_cut_off = self.availability.outage().is_some_and(Outage::is_cut_off);
+        self.known_leader().filter(|_| !is_cut_off && self.shared.is_level_served())
     }
 
     /// Returns the leader that this node is or hears from, whether or not it works.

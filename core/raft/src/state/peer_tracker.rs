@@ -180,7 +180,7 @@ impl PeerTracker {
         *self.sought.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that this member's log has the same origin as ours, or that it runs a version too old to report it.
+    /// Records that this member's log has the same origin as ours.
     pub fn mark_verified(&self, member: NodeId) {
         self.verified.write().unwrap_or_else(PoisonError::into_inner).insert(member);
     }
@@ -306,7 +306,7 @@ impl LocalNode for PeerTracker {
         let store = &self.shared.read().store;
         let epoch = self.epoch(store);
         LocalInfo {
-            version: transport::version(store.level(), epoch),
+            version: transport::version(epoch),
             epoch,
             cluster: self.cluster,
             id: self.id,

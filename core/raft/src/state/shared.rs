@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::messages::RevisionHash;
+use crate::runtime;
 use crate::state::log_clock::LogClock;
 use crate::state::progress::Progress;
 use crate::state::queues::CheckpointRequests;
@@ -88,6 +89,8 @@ pub struct NodeShared {
     pub lacks_hash_majority: AtomicBool,
     /// Mirrors [`Store::pending_epoch`], for proposals, which do not lock the state.
     is_epoch_pending: AtomicBool,
+    /// Mirrors whether the store's feature level is one at which this build serves.
+    is_level_served: AtomicBool,
     /// When this node began to apply the current term, and the term before it in the log.
     terms: Mutex<(Instant, Option<PreviousTerm>)>,
     rejection: watch::Sender<Option<DirectoryRejection>>,
@@ -108,6 +111,7 @@ impl NodeShared {
 
         Self {
             is_epoch_pending: AtomicBool::new(applied.store.pending_epoch().is_some()),
+            is_level_served: AtomicBool::new(applied.store.level() >= runtime::oldest_served_level()),
             calendar: watch::Sender::new(applied.store.view().calendar().clone()),
             applied: RwLock::new(applied),
             archive,
@@ -149,8 +153,16 @@ impl NodeShared {
         self.is_epoch_pending.load(Ordering::Acquire)
     }
 
-    pub fn set_epoch_pending(&self, is_pending: bool) {
-        self.is_epoch_pending.store(is_pending, Ordering::Release);
+    /// Whether the state has reached [`coracle_store::FeatureLevel::OLDEST_SERVED`]. Until then, this node replicates and
+    /// applies entries, but proposes none for clients and confirms no read.
+    pub fn is_level_served(&self) -> bool {
+        self.is_level_served.load(Ordering::Acquire)
+    }
+
+    /// Updates what requests learn about the store without locking it.
+    pub fn mirror(&self, store: &Store) {
+        self.is_epoch_pending.store(store.pending_epoch().is_some(), Ordering::Release);
+        self.is_level_served.store(store.level() >= runtime::oldest_served_level(), Ordering::Release);
     }
 
     pub fn begin_applying(&self) {

@@ -124,7 +124,7 @@ impl StateMachine {
     fn update_identity_file(&mut self) {
         let (level, epoch, incarnation) = {
             let store = &self.shared.read().store;
-            self.shared.set_epoch_pending(store.pending_epoch().is_some());
+            self.shared.mirror(store);
             (store.level(), store.restored_epoch(), store.incarnation())
         };
         if (level, epoch, incarnation) != self.marked {

@@ -381,12 +381,6 @@ impl PeerClient {
         read(&self.0.known).members.get(&id).map(|peer| peer.addresses.clone())
     }
 
-    /// Returns whether the member, when last dialed, ran a version that has no feature levels.
-    #[must_use]
-    pub fn is_legacy_version(&self, id: NodeId) -> bool {
-        self.addresses(id).is_some_and(|member| member.is_legacy_version())
-    }
-
     /// Resolves when a process other than the sender of `hello` has completed a handshake as the same member.
     pub(super) async fn replaced(&self, hello: &Hello) {
         match self.addresses(hello.from) {

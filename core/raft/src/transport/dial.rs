@@ -190,7 +190,7 @@ impl PeerDialer {
         })
         .await?;
 
-        member.record_dialed_process(theirs.process);
+        member.set_process(theirs.process);
         reader.allow_large_frames();
         Ok(theirs)
     }

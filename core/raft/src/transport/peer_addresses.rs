@@ -30,18 +30,12 @@ struct AddressList {
     reached: Option<Arc<PeerAddress>>,
     /// Newest first.
     hints: Vec<IpAddr>,
-    /// The process that responded to the last dial reported no process ID.
-    is_legacy_version: bool,
 }
 
 impl PeerAddresses {
     pub fn new(id: NodeId, address: &str) -> Arc<Self> {
-        let known = AddressList {
-            addresses: vec![PeerAddress::new(address)],
-            reached: None,
-            hints: Vec::new(),
-            is_legacy_version: false,
-        };
+        let known =
+            AddressList { addresses: vec![PeerAddress::new(address)], reached: None, hints: Vec::new() };
         Arc::new(Self {
             id,
             presence: Presence::default(),
@@ -123,16 +117,6 @@ impl PeerAddresses {
         if process != 0 {
             self.process.send_if_modified(|known| std::mem::replace(known, process) != process);
         }
-    }
-
-    /// Records the process that responded to a dial from this node.
-    pub fn record_dialed_process(&self, process: u64) {
-        self.known().is_legacy_version = process == 0;
-        self.set_process(process);
-    }
-
-    pub fn is_legacy_version(&self) -> bool {
-        self.known().is_legacy_version
     }
 
     /// Resolves when a different process has completed a handshake as this member.

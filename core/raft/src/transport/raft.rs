@@ -202,20 +202,6 @@ impl PeerClient {
             put,
         ));
     }
-
-    /// Returns the highest term that a peer knows of. It sends an empty append, which every version understands.
-    pub async fn newest_term(&self, peer: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
-        let nothing =
-            AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        let put = |out: &mut Vec<u8>| m::put_append(out, &nothing);
-        let response =
-            self.request(peer, ConnectionClass::Control, FrameKind::Append, deadline, put).await.ok()?;
-        let newest = match m::append_response(&response).ok()? {
-            AppendResponse::HigherVote(higher) => higher,
-            _ => vote,
-        };
-        Some(newest.leader_id.term)
-    }
 }
 
 /// Converts the response to one append of a stream, and returns whether the stream continues after it.
@@ -225,7 +211,6 @@ fn to_stream_result(
 ) -> (Rpc<AppendResult<RaftTypes>>, bool) {
     match response {
         Ok(AppendResponse::Success) => (Ok(Ok(last)), true),
-        Ok(AppendResponse::PartialSuccess(matched)) => (Ok(Ok(matched)), matched == last),
         Ok(AppendResponse::HigherVote(vote)) => (Ok(Err(AppendError::HigherVote(vote))), false),
         Ok(AppendResponse::Conflict) => {
             let nonsense = || NetworkError::from_string("the peer reports a conflict with an empty log");

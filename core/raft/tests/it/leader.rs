@@ -59,10 +59,9 @@ async fn the_feature_level_does_not_rise_while_a_member_is_unreachable() {
         let options = Options { holds_feature_level: true, ..cluster.options(n) };
         cluster.nodes[n] = Some(Node::start(options, program).await.unwrap());
     }
-    // Only a cluster without data ignores members that have not started.
     cluster.node(0).propose(&put("a", "1"), soon()).await.unwrap();
     let held = cluster.node(0).read(Store::level);
-    assert!(held < FeatureLevel::NEWEST);
+    assert_eq!(held, FeatureLevel::OLDEST_SERVED);
     cluster.stop_all().await;
 
     cluster.restart(0).await;

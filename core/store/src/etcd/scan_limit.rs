@@ -1,27 +1,14 @@
 //! Limits the number of keys that an etcd transaction scans, without running it.
-//!
-//! From level 7 the state machine rejects a transaction that is over the limit. Below that level it has to apply every
-//! entry, so the node that receives the request runs this check against its own state before it proposes.
 
 use super::{EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdTxn, SortField};
 use crate::command::reply::Rejection;
 use crate::ids::Revision;
 use crate::limits::TRANSACTION_SCAN_KEYS;
-use crate::store::{State, Store};
+use crate::store::State;
 use crate::view::View;
 
 /// Comparing this many bytes of a value counts as scanning one more key.
 const COMPARED_BYTES: usize = 256;
-
-impl Store {
-    /// Checks an etcd transaction that writes against [`TRANSACTION_SCAN_KEYS`] in the current state.
-    ///
-    /// # Errors
-    /// [`Rejection::OutOfBounds`].
-    pub fn check_scans(&self, transaction: &EtcdTxn) -> Result<(), Rejection> {
-        check_scans(&self.state, transaction)
-    }
-}
 
 /// Counts the keys in the ranges that are compared or read, in all branches. Deleted ranges are not counted, because a
 /// key can be deleted only once. Neither are ranges that the proposing node has read.

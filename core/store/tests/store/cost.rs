@@ -39,10 +39,8 @@ fn a_transaction_returns_up_to_its_limit_or_changes_nothing() {
             let mut store = Store::new(Box::new(NoProgram), level);
             let then = [vec![put("v", bytes)], vec![Operation::Get(kv("v")); 64]].concat();
             let transaction = Transaction { conditions: Vec::new(), then, otherwise: Vec::new() };
-            let checked = store.check_response(&transaction);
-            assert_eq!(checked.is_ok(), bytes == largest);
             let applied = apply(&mut store, Action::Transaction(transaction));
-            assert_eq!(applied, if level == FeatureLevel::WAITER_EVICTION { checked } else { Ok(()) });
+            assert_eq!(applied.is_ok(), bytes == largest || level == FeatureLevel::ACCESS_CONTROL);
             assert_eq!(store.get(&kv("v")).is_some(), applied.is_ok());
         }
     }
@@ -64,10 +62,8 @@ fn a_transaction_scans_up_to_its_limit_or_changes_nothing() {
                 ];
             then.push(EtcdOp::Delete { keys: EtcdKeyRange::One(kv("v")), returns_previous: false });
             let transaction = etcd::EtcdTxn { then, ..etcd::EtcdTxn::default() };
-            let checked = store.check_scans(&transaction);
-            assert_eq!(checked.is_ok(), count == most);
             let applied = apply(&mut store, Action::Etcd(EtcdCommand::Transact(transaction)));
-            assert_eq!(applied, if level == FeatureLevel::WAITER_EVICTION { checked } else { Ok(()) });
+            assert_eq!(applied.is_ok(), count == most || level == FeatureLevel::ACCESS_CONTROL);
             assert_eq!(store.get(&kv("v")).is_none(), applied.is_ok());
         }
     }
@@ -92,8 +88,11 @@ fn historical_reads_count_created_and_deleted_keys_toward_the_scan_limit() {
     )
     .unwrap();
     let read = EtcdOp::Range(RangeQuery { at: Some(before), ..RangeQuery::all(all) });
-    let reads = |count| etcd::EtcdTxn { then: vec![read.clone(); count], ..etcd::EtcdTxn::default() };
+    let reads = |count| {
+        let transaction = etcd::EtcdTxn { then: vec![read.clone(); count], ..etcd::EtcdTxn::default() };
+        Action::Etcd(EtcdCommand::Transact(transaction))
+    };
     let most = 1 + TRANSACTION_SCAN_KEYS / 2_000;
-    assert!(store.check_scans(&reads(most)).is_ok());
-    assert!(store.check_scans(&reads(most + 1)).is_err());
+    assert!(apply(&mut store, reads(most)).is_ok());
+    assert!(apply(&mut store, reads(most + 1)).is_err());
 }

@@ -2,7 +2,7 @@
 
 use coracle_api::{AttentionItem, Severity};
 use coracle_recipes::losses::{self, Dismiss, Family, Overflow, Scope};
-use coracle_store::{FeatureLevel, View};
+use coracle_store::View;
 
 use super::{Kind, noun, quantity};
 use crate::calendar::instant;
@@ -14,8 +14,6 @@ use crate::{ApiError, App, Caller};
 /// # Errors
 /// A write fails. Some problems may already be dismissed.
 pub async fn dismiss(app: &App, caller: &Caller, scope: Scope) -> Result<AppReply<u64>, ApiError> {
-    app.require_rule(FeatureLevel::lists_losses, caller.deadline).await?;
-
     let mut count = 0;
     let mut part = 0;
     let mut replayed = false;

@@ -152,18 +152,11 @@ impl Queue<'_> {
         } else {
             "Check its consumers, or raise its retention or the messages' TTL"
         };
-        let text =
-            |count| format!("has lost {} that nothing had consumed. {remedy}.", quantity(count, "message"));
 
-        if self.view.level().lists_losses() {
-            let Loss { messages, since } = losses::read(self.view, &Object::Queue(subject.name.into()))?;
-            let problem = subject.problem(Kind::DroppedMessages, Some(since), &text(messages));
-            return Some(dismissible(problem, Some(messages), &subject.command("dismiss")));
-        }
-
-        let latest = queue::backlog(self.view, subject.name)?.last_dropped?;
-        (latest > self.rules.stalled.time)
-            .then(|| subject.problem(Kind::DroppedMessages, None, &text(self.statistics.dropped)))
+        let Loss { messages, since } = losses::read(self.view, &Object::Queue(subject.name.into()))?;
+        let text = format!("has lost {} that nothing had consumed. {remedy}.", quantity(messages, "message"));
+        let problem = subject.problem(Kind::DroppedMessages, Some(since), &text);
+        Some(dismissible(problem, Some(messages), &subject.command("dismiss")))
     }
 
     /// The messages in `NAME.dead` are normally reported for the queue `NAME`. They are reported for `NAME.dead` itself

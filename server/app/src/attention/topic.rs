@@ -221,9 +221,6 @@ fn lost_messages(
     );
     let mut problem = subject.problem(Kind::DroppedMessages, since, &text);
     problem.subscription = Some(name.name.to_string());
-    if !view.level().lists_losses() {
-        return Some(problem);
-    }
 
     let command = subject.command(&format!("dismiss --subscription={}", shell_word(&name.name)));
     Some(dismissible(problem, Some(count).filter(|count| *count > 0), &command))

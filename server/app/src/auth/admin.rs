@@ -9,7 +9,7 @@ use coracle_store::auth::{
     RequiredPermission, Rights, Role, Rule, User, decode_stored,
 };
 use coracle_store::command::Precondition;
-use coracle_store::{Action, FeatureLevel, Millis, Principal, Rejection, Revision, Timestamp, View};
+use coracle_store::{Action, Millis, Principal, Rejection, Revision, Timestamp, View};
 use tokio::time::Instant;
 
 use super::{AuthContext, ClientIdentity, authenticate, denial_error};
@@ -219,9 +219,6 @@ pub(super) async fn propose(
     caller: Caller,
     changes: Vec<AuthChange>,
 ) -> Result<Result<AppReply<()>, Denial>, ApiError> {
-    let required =
-        changes.iter().map(AuthChange::required_level).max().unwrap_or(FeatureLevel::ACCESS_CONTROL);
-    app.require_rule(|level| level >= required, caller.deadline).await?;
     let reply = app.propose(caller, Action::Auth(changes)).await?;
     if let Err(Rejection::Denied(denial)) = reply.result {
         return Ok(Err(*denial));

@@ -7,8 +7,8 @@ use coracle_api::ErrorCode;
 use coracle_raft::runtime;
 use coracle_recipes::{self as recipes, RecipeOperation};
 use coracle_store::{
-    Action, ClaimCommand, ClaimId, ClaimStep, ClaimedResource, FeatureLevel, Operation, Outcome, Rejection,
-    Reply, Requester, SessionId, Store,
+    Action, ClaimCommand, ClaimId, ClaimStep, ClaimedResource, Operation, Outcome, Rejection, Reply,
+    Requester, SessionId,
 };
 
 use crate::error::claim::claim_ended;
@@ -20,21 +20,14 @@ use crate::{ApiError, App, AppReply, Caller};
 /// The resources of a claim, each with the operation that releases it.
 pub type ClaimedResources = Vec<(ClaimedResource, recipes::Operation)>;
 
+impl Caller {
+    /// Generates an identity for a new request of this caller's claim.
+    pub(crate) fn new_requester(&self) -> Requester {
+        Requester { claim: self.claim, request: Some(runtime::random()) }
+    }
+}
+
 impl App {
-    /// Whether the state machine distinguishes the claims of one session, as far as this node knows. It does once all
-    /// members support that.
-    #[must_use]
-    pub fn tracks_claims(&self) -> bool {
-        self.node.read(Store::level).tracks_claims()
-    }
-
-    /// Generates an identity for a new request of the caller's claim. `None` while the feature level tracks only
-    /// sessions.
-    pub(crate) async fn new_requester(&self, caller: &Caller) -> Result<Option<Requester>, ApiError> {
-        let knows_claims = self.has_rule(FeatureLevel::tracks_claims, caller.deadline).await?;
-        Ok(knows_claims.then(|| Requester { claim: caller.claim, request: Some(runtime::random()) }))
-    }
-
     /// Proposes an operation, as a step of a claim if there is a requester.
     pub(crate) async fn propose_claim_step(
         &self,
@@ -90,12 +83,12 @@ impl App {
         resource: Option<(ClaimedResource, V)>,
         operation: V,
     ) -> Result<(AppReply<V::Outcome>, UndoGuard), ApiError> {
-        let requester = if resource.is_some() { self.new_requester(&caller).await? } else { None };
-        let Some(((resource, release), requester)) = resource.zip(requester) else {
+        let Some((resource, release)) = resource else {
             let nothing = UndoGuard::new(self, caller.clone(), None);
             return Ok((self.run_recipe(caller, operation).await?, nothing));
         };
 
+        let requester = caller.new_requester();
         let mut undo_guard = self.abandon_guard(&caller, requester, vec![(resource.clone(), release.into())]);
         let operation = operation.into().encode();
         let mut part = 0;
@@ -187,8 +180,7 @@ impl App {
         resource: ClaimedResource,
         operation: V,
     ) -> Result<AppReply<Option<V::Outcome>>, ApiError> {
-        let requester =
-            if caller.claim == ClaimId::UNNAMED { None } else { self.new_requester(&caller).await? };
+        let requester = (caller.claim != ClaimId::UNNAMED).then(|| caller.new_requester());
         let done = AppReply::of(
             self.propose_claim_step(
                 caller,

@@ -31,19 +31,14 @@ type ProposalResult<C> = Result<AppReply<ClaimStatusOf<C>>, ApiError>;
 
 impl ClaimRequest {
     /// Creates a request that has not proposed anything yet.
-    pub async fn new<C: Claim>(
-        app: &App,
-        caller: Caller,
-        options: &WaitOptions,
-        claim: &C,
-    ) -> Result<Self, ApiError> {
+    pub fn new<C: Claim>(app: &App, caller: Caller, options: &WaitOptions, claim: &C) -> Self {
         let caller = caller.renewing(&options.attach);
         let session = options.session();
         let is_private = options.private.is_some();
         // No other request can learn the ID of this private session.
         let is_alone = is_private && caller.idempotency.is_none();
         let resources = if is_alone { Vec::new() } else { claim.claimed_resources(session) };
-        let requester = if resources.is_empty() { None } else { app.new_requester(&caller).await? };
+        let requester = (!resources.is_empty()).then(|| caller.new_requester());
         let requester = requester
             .map(|requester| Requester { request: requester.request.filter(|_| !options.keep), ..requester });
 
@@ -56,7 +51,7 @@ impl ClaimRequest {
             None => by(Some(Undo::Program(claim.withdraw_operation(session).into()))),
         };
 
-        Ok(Self { caller, requester, session, is_private, entries: 0, waited: Duration::ZERO, undo_guard })
+        Self { caller, requester, session, is_private, entries: 0, waited: Duration::ZERO, undo_guard }
     }
 
     /// Continues from the position that an earlier request for this named claim has kept, if a log entry would change

@@ -74,7 +74,7 @@ impl App {
         options: &WaitOptions,
         mut claim: C,
     ) -> Result<SubmittedClaim<C>, ApiError> {
-        let mut request = ClaimRequest::new(self, caller, options, &claim).await?;
+        let mut request = ClaimRequest::new(self, caller, options, &claim);
         let continued = if options.keep {
             Box::pin(request.continue_kept_position(self, &mut claim)).await?
         } else {

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use self::query::{Sent, run_query};
 use super::{ensure_ready, gap, prepare_read, propose_request, revision};
-use crate::error::rejection::{rejection_to_error, too_large};
+use crate::error::rejection::too_large;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
@@ -125,12 +125,6 @@ async fn propose_transaction(
     caller: Caller,
     transaction: EtcdTxn,
 ) -> Result<(EtcdTxnResult, Revision), ApiError> {
-    // From level 7 the state machine makes this check.
-    app.node.read(|store| {
-        let checked =
-            if store.level().limits_transaction_cost() { Ok(()) } else { store.check_scans(&transaction) };
-        checked.map_err(|rejection| rejection_to_error(&rejection, store.revision()))
-    })?;
     match propose_request(app, caller, EtcdCommand::Transact(transaction)).await? {
         AppReply { outcome: Outcome::Etcd(done), revision, .. } => Ok((done, revision)),
         other => Err(ApiError::unexpected_outcome(&other)),

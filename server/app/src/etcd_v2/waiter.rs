@@ -104,7 +104,7 @@ pub async fn wait(app: &App, caller: &Caller, wait: V2WaitRequest) -> Result<V2W
 /// Returns the newest revision before the v2 index reached `from`, if this node can read it.
 async fn revision_before(app: &App, from: u64) -> Option<Revision> {
     let (mut low, mut high) = app.node.read(|store| {
-        let is_reachable = store.level().archives_history() && from > store.view().epoch_start().0;
+        let is_reachable = from > store.view().epoch_start().0;
         is_reachable.then(|| (store.compact_revision().0, store.revision().0))
     })?;
 

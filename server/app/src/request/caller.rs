@@ -23,13 +23,10 @@ pub struct Caller {
     pub dry_run: Option<Arc<DryRunRequest>>,
     /// Conditions that must hold for the write to be applied.
     pub guards: Vec<Condition>,
-    /// Stored with the key versions that the write records. Requires feature level 8.
+    /// Stored with the key versions that the write records.
     pub comment: Option<Box<str>>,
     /// The client's idempotency key, by which a retry gets the result of the first attempt.
     pub idempotency: Option<IdempotencyKey>,
-    /// The request fingerprint including the wait time, if there is one. Below feature level 3, a retry had to use the
-    /// same wait time as the first attempt.
-    pub legacy_fingerprint: Option<u64>,
     /// Which of its session's claims the request refers to.
     pub claim: ClaimId,
     /// The renewal that its writes carry. See [`Self::renewing`].
@@ -55,7 +52,6 @@ impl Caller {
             guards,
             comment: None,
             idempotency: None,
-            legacy_fingerprint: None,
             claim,
             renewal: None,
             shared_entry: None,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coracle_api::Span;
 use coracle_raft::node::RenewError;
-use coracle_store::{Attach, SessionId, Store};
+use coracle_store::{Attach, SessionId};
 use tokio::time::Instant;
 
 use crate::{App, Caller};
@@ -66,7 +66,6 @@ impl App {
     pub(crate) fn take_renewal(&self, caller: &mut Caller) -> Option<PiggybackedRenewal> {
         caller.renewal.take().filter(|renewal| {
             caller.received.elapsed() < SIGN_OF_LIFE
-                && self.node.read(Store::level).writes_carry_renewals()
                 && self.may_renew_session(&caller.principal, renewal.session)
         })
     }

@@ -6,11 +6,10 @@
 
 use coracle_api::name::{fold, fold_prefix};
 use coracle_recipes::{self as recipes, exists};
+use coracle_store::View;
 use coracle_store::command::Condition;
-use coracle_store::{FeatureLevel, Store, View};
-use tokio::time::Instant;
 
-use crate::{ApiError, App};
+use crate::App;
 
 impl App {
     /// Resolves the name of an object of a resource type, such as `locks`.
@@ -38,9 +37,7 @@ impl App {
     }
 
     fn resolve_name(&self, given: &str, folded: String, keeps_name: impl Fn(View<'_>) -> bool) -> String {
-        if folded != given
-            && self.node.read(|store| !store.level().normalizes_names() || keeps_name(store.view()))
-        {
+        if folded != given && self.node.read(|store| keeps_name(store.view())) {
             return given.to_owned();
         }
         folded
@@ -50,16 +47,8 @@ impl App {
     /// the normalized name, so this claim must not recreate it.
     #[must_use]
     pub fn unnormalized_name_guard(&self, family: &str, name: &str) -> Option<Condition> {
-        (fold(name) != name && self.node.read(Store::level).normalizes_names())
+        (fold(name) != name)
             .then(|| recipes::Condition::Exists { resource_type: family.into(), name: name.into() }.encode())
-    }
-
-    /// Ensures that this node normalizes names if any node does.
-    ///
-    /// # Errors
-    /// The leader cannot be reached in time.
-    pub async fn sync_normalization_level(&self, deadline: Instant) -> Result<(), ApiError> {
-        self.has_rule(FeatureLevel::normalizes_names, deadline).await.map(drop)
     }
 }
 

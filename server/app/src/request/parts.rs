@@ -1,7 +1,6 @@
 //! Runs requests that need several log entries, such as the deletion of objects by name prefix.
 
 use coracle_recipes::{DeletedBatch, NamePrefix, RecipeOperation};
-use coracle_store::FeatureLevel;
 
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
@@ -32,8 +31,6 @@ impl App {
         operation: fn(NamePrefix) -> V,
         deleted_batch: fn(&V::Outcome) -> Option<&DeletedBatch>,
     ) -> Result<AppReply<u64>, ApiError> {
-        self.require_rule(FeatureLevel::delete_by_prefix, caller.deadline).await?;
-
         let mut deleted = 0;
         let mut part = 0;
         let mut after = None;

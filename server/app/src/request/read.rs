@@ -98,6 +98,8 @@ impl App {
         } else if freshness.max_stale.is_some_and(too_old) {
             self.read_barrier(deadline).await?;
             self.node.mark_fresh(caller.received);
+        } else {
+            self.require_served_level(deadline).await?;
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ impl SharedEntry {
     pub fn new(app: &App, principal: &Principal) -> Option<Self> {
         let may_share = app.node.read(|store| {
             let mut roles = store.policy().roles_of(principal);
-            store.level().combines_calls() && roles.all(|(_, role)| role.limits.write_rate.is_none())
+            roles.all(|(_, role)| role.limits.write_rate.is_none())
         });
         may_share.then(|| Self(Arc::new(Mutex::new(Some(Vec::new())))))
     }

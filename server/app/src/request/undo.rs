@@ -161,8 +161,7 @@ async fn run_undo(app: App, caller: Caller, undo: Undo, grace: Duration) {
     let word = (matches!(undo, Undo::Abandon(..)) && caller.idempotency.is_some()).then_some(Action::Noop);
     for action in word.into_iter().chain(undo.actions()) {
         let caller = if matches!(action, Action::Claim(_)) { caller.unconditional() } else { caller.clone() };
-        // With users, the caller may have lost its permission by now. `Cleanup` exists at every feature level that has
-        // users.
+        // With users, the caller may have lost its permission by now.
         let has_users = app.node.read(|store| !store.policy().is_empty());
         let action = if has_users { Action::Cleanup(Box::new(action)) } else { action };
 

@@ -3,7 +3,7 @@
 use coracle_api::ErrorCode;
 use coracle_raft::node::Unavailable;
 use coracle_recipes::{self as recipes, RecipeOperation};
-use coracle_store::{Action, Command, Operation, Outcome, Rejection, Reply, Revision};
+use coracle_store::{Action, Command, Operation, Outcome, Reply, Revision};
 use tokio::time::Instant;
 
 use crate::auth::Redactor;
@@ -96,28 +96,16 @@ impl App {
         mut backoff: Backoff,
     ) -> Result<Reply, Unavailable> {
         let deadline = caller.deadline;
-        let mut legacy = caller.legacy_fingerprint;
         let write_only_rights = caller.write_only_rights.take();
         let dry_run = caller.dry_run.take();
         let renewal = self.take_renewal(&mut caller);
         let mut shared_entry = caller.shared_entry.take();
-        let mut command = caller.command(action);
+        let command = caller.command(action);
         if let Some(dry_run) = dry_run {
             dry_run.check_command(self, &command);
         }
 
-        let mut is_legacy = legacy.is_some() && !self.tracks_claims();
-        if is_legacy {
-            // A node that has just joined or restarted may not know the cluster's feature level yet.
-            Box::pin(self.node.read_barrier(deadline)).await?;
-            is_legacy = !self.tracks_claims();
-        }
-
         loop {
-            if is_legacy && let Some((key, legacy)) = command.idempotency.as_mut().zip(legacy.take()) {
-                key.fingerprint = legacy;
-            }
-
             let decided = if let Some(entry) = shared_entry.take()
                 && let Some(decided) = entry.join(&command, renewal.is_some()).await
             {
@@ -135,14 +123,10 @@ impl App {
             };
             self.auth.count_reply(&reply);
 
-            // The first request with this key may have been applied before the feature level increased.
-            is_legacy = legacy.is_some() && matches!(reply.result, Err(Rejection::IdempotencyKeyReused));
-            if !is_legacy {
-                if let Some(rights) = &write_only_rights {
-                    Redactor(rights).redact(&command.action, &mut reply);
-                }
-                return Ok(reply);
+            if let Some(rights) = &write_only_rights {
+                Redactor(rights).redact(&command.action, &mut reply);
             }
+            return Ok(reply);
         }
     }
 

@@ -5,7 +5,7 @@ mod entry;
 
 use coracle_api::{ErrorCode, Span};
 use coracle_recipes::barrier::{self, Barrier, Create, Kind, Operation, Outcome, Party};
-use coracle_store::{FeatureLevel, Millis, Revision, Selection, View};
+use coracle_store::{Millis, Revision, Selection, View};
 
 use crate::error::barrier::rejection_error;
 use crate::request::objects::ObjectReader;
@@ -66,9 +66,6 @@ pub fn missing(app: &App, name: &str) -> Vec<String> {
 /// # Errors
 /// The barrier has a different configuration and is in use.
 pub async fn create(app: &App, caller: Caller, create: Create) -> Result<AppReply<BarrierCreated>, ApiError> {
-    if create.ttl.is_some() {
-        app.require_rule(FeatureLevel::idle_ttl, caller.deadline).await?;
-    }
     let name = create.barrier.clone();
     let done = app.run_recipe(caller, Operation::Create(create)).await?;
     app.catch_up(done.revision).await?;

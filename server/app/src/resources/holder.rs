@@ -43,7 +43,7 @@ pub async fn renew(app: &App, caller: &Caller, hold: &HoldRef) -> Result<AppRepl
         .node
         .read(|store| (hold.current_token(store), store.session(session).is_some(), store.revision()));
 
-    if is_alive && caller.claim != ClaimId::UNNAMED && app.tracks_claims() {
+    if is_alive && caller.claim != ClaimId::UNNAMED {
         let resource = hold.claimed_resource();
         if !app.node.read(|store| store.requesters(&resource).iter().any(|it| it.claim == caller.claim)) {
             return Err(claim_ended().at_revision(revision));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::command::{Append, Delete, DeleteRange, Put};
-use coracle_store::{Attach, FeatureLevel, Key, Operation, Outcome, Record, Revision};
+use coracle_store::{Key, Operation, Outcome, Record, Revision};
 
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
@@ -44,18 +44,7 @@ pub fn read_current(app: &App, key: &Key) -> (Option<Arc<Record>>, Revision) {
 /// # Errors
 /// The precondition does not hold, or the write fails.
 pub async fn put(app: &App, caller: Caller, put: Put) -> Result<AppReply<PutOutcome>, ApiError> {
-    require_rules_of(app, &caller, &put).await?;
     app.write(caller, Operation::Put(put)).await?.and_then(put_outcome)
-}
-
-/// Requires the feature level that the options of a put need.
-pub(super) async fn require_rules_of(app: &App, caller: &Caller, put: &Put) -> Result<(), ApiError> {
-    if put.deadline.is_some() && put.attach == Attach::Keep {
-        app.require_rule(FeatureLevel::default_deadlines, caller.deadline).await?;
-    } else if put.deadline.is_some() || put.keeps_value.is_some() {
-        app.require_rule(FeatureLevel::key_deadlines, caller.deadline).await?;
-    }
-    Ok(())
 }
 
 /// Writes a value under a new key with a sequential name, which the state machine chooses.
@@ -63,9 +52,6 @@ pub(super) async fn require_rules_of(app: &App, caller: &Caller, put: &Put) -> R
 /// # Errors
 /// The write fails (see [`App::write`]).
 pub async fn append(app: &App, caller: Caller, append: Append) -> Result<AppReply<PutOutcome>, ApiError> {
-    if append.deadline.is_some() {
-        app.require_rule(FeatureLevel::key_deadlines, caller.deadline).await?;
-    }
     app.write(caller, Operation::Append(append)).await?.and_then(put_outcome)
 }
 

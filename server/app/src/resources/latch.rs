@@ -2,7 +2,7 @@
 
 use coracle_api::{ErrorCode, Span};
 use coracle_recipes::latch::{self, CountDown, Create, Latch, Operation, Outcome};
-use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, View};
+use coracle_store::{HistoryError, Millis, Revision, View};
 
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
@@ -55,9 +55,6 @@ impl LatchSnapshot {
 /// # Errors
 /// A latch with this name has a different configuration.
 pub async fn create(app: &App, caller: Caller, create: Create) -> Result<AppReply<LatchCreated>, ApiError> {
-    if create.ttl.is_some() {
-        app.require_rule(FeatureLevel::idle_ttl, caller.deadline).await?;
-    }
     let name = create.latch.clone();
     let done = app.run_recipe(caller, Operation::Create(create)).await?;
     app.catch_up(done.revision).await?;

@@ -48,12 +48,6 @@ pub struct LockConfigured {
     pub lock: Option<LockDetails>,
 }
 
-/// Whether the cluster's feature level accepts a claim's enclosing sessions.
-#[must_use]
-pub fn detects_nesting(app: &App) -> bool {
-    app.node.read(Store::level).nested_locks()
-}
-
 /// Releases a hold.
 ///
 /// # Errors
@@ -80,7 +74,6 @@ pub async fn break_all(
     max_token: Option<coracle_store::Revision>,
 ) -> Result<AppReply<LockBroken>, ApiError> {
     if let Some(max_token) = max_token {
-        app.require_rule(coracle_store::FeatureLevel::breaks_up_to_token, caller.deadline).await?;
         caller.guards.push(coracle_recipes::Condition::LockTokensUpTo(name.into(), max_token).encode());
     }
     app.run_recipe(caller, Operation::Break { name: name.into(), reason }).await?.and_then(|outcome| {

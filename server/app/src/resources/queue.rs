@@ -15,7 +15,7 @@ use coracle_recipes::queue::{
     self, BarrierProgress, Config, MessageId, Nack, Operation, Outcome, Receipt, Receipts, Send, Sent,
     Statistics, WaitingReceiver,
 };
-use coracle_store::{FeatureLevel, Millis, Revision, Selection, SessionId, View};
+use coracle_store::{Millis, Revision, Selection, SessionId, View};
 
 use super::backlog::{Destination, name_largest};
 use crate::request::objects::ObjectReader;
@@ -88,13 +88,6 @@ pub struct QueueSettled {
 /// # Errors
 /// The queue rejects the messages, for example because it is full.
 pub async fn send(app: &App, caller: Caller, request: Send) -> Result<AppReply<Vec<Sent>>, ApiError> {
-    if request.generation.is_some() {
-        app.require_rule(FeatureLevel::sends_name_generations, caller.deadline).await?;
-    }
-    if request.replaces.is_some() {
-        app.require_rule(FeatureLevel::replaces_messages, caller.deadline).await?;
-    }
-
     let principal = caller.principal.clone();
     let destination = [Destination::Queue(request.queue.clone())];
     let sent = app.run_recipe(caller, Operation::Send(request)).await;
@@ -195,20 +188,12 @@ pub async fn cancel(
     caller: Caller,
     queue: &str,
     dedup_id: &str,
-) -> Result<AppReply<Cancellation>, ApiError> {
+) -> Result<AppReply<queue::Canceled>, ApiError> {
     let done = app.run_recipe(caller, Operation::Cancel(queue.into(), dedup_id.into())).await?;
     done.and_then(|outcome| match outcome {
-        Outcome::Canceled(it) => Ok(Cancellation { removed: it.removed, remaining: Some(it.remaining) }),
-        Outcome::Moved { count, .. } => Ok(Cancellation { removed: count, remaining: None }),
+        Outcome::Canceled(canceled) => Ok(canceled),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
-}
-
-/// The result of [`cancel`].
-pub struct Cancellation {
-    pub removed: u64,
-    /// The number of messages with the ID that may still run. It is unknown below feature level 11.
-    pub remaining: Option<u64>,
 }
 
 /// How many messages were moved or removed, and whether there may be more.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coracle_api::ErrorCode;
 use coracle_recipes::rate::{self, Operation, Outcome, Rate, Take, Taken};
-use coracle_store::{FeatureLevel, Timestamp, View};
+use coracle_store::{Timestamp, View};
 use tokio::time::Instant;
 
 use crate::request::objects::ObjectReader;
@@ -37,7 +37,6 @@ fn read(view: View<'_>, name: &str, _: usize) -> Option<RateSnapshot> {
 /// # Errors
 /// The take could never be allowed, this node has too many waiters, or the write fails.
 pub async fn take(app: &App, caller: Caller, take: Take) -> Result<Deferred<AppReply<Taken>>, ApiError> {
-    app.require_rule(FeatureLevel::rate_limits, caller.deadline).await?;
     // Admitting the waiter afterwards could waste the tokens.
     let slot = (take.wait.0 > 0).then(|| app.admit_waiter()).transpose()?;
 
@@ -69,7 +68,6 @@ pub async fn take(app: &App, caller: Caller, take: Take) -> Result<Deferred<AppR
 /// # Errors
 /// The write fails (see [`App::write`]).
 pub async fn reset(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
-    app.require_rule(FeatureLevel::rate_limits, caller.deadline).await?;
     let done = app.run_recipe(caller, Operation::Reset(name.into())).await?;
     Ok(done.map(|outcome| u64::from(outcome == Outcome::Reset { existed: true })))
 }

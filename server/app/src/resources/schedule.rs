@@ -8,7 +8,7 @@ mod timetable;
 
 use coracle_api::{ErrorCode, Instant, Span};
 use coracle_recipes::schedule::{self, Definition, Operation, Outcome, Run, Schedule};
-use coracle_store::{Action, FeatureLevel, Millis, Timestamp};
+use coracle_store::{Action, Millis, Timestamp};
 
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
@@ -42,9 +42,6 @@ pub async fn put(
     definition: Definition,
 ) -> Result<AppReply<ScheduleSaved>, ApiError> {
     let timetable = timetable(&definition)?;
-    if definition.has_run_settings() {
-        app.require_rule(FeatureLevel::tracks_run_attempts, caller.deadline).await?;
-    }
 
     let times = timetable.first_times(current_time(app, &caller).await?, definition.grace);
     // The gaps among the next times vary, and a request that was accepted once must stay repeatable.
@@ -77,7 +74,6 @@ pub fn check_timing(definition: &Definition) -> Result<(), ApiError> {
 /// # Errors
 /// There is no such schedule.
 pub async fn pause(app: &App, caller: Caller, name: &str) -> Result<AppReply<Schedule>, ApiError> {
-    require_schedules(app, &caller).await?;
     read_after(app, app.run_recipe(caller, Operation::Pause(name.into())).await?, name).await
 }
 
@@ -122,7 +118,6 @@ pub async fn trigger(app: &App, caller: Caller, name: &str) -> Result<AppReply<R
 /// # Errors
 /// There is no such schedule.
 pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
-    require_schedules(app, &caller).await?;
     Ok(app.run_recipe(caller, Operation::Delete(name.into())).await?.map(|_| 1))
 }
 
@@ -131,7 +126,6 @@ pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u6
 /// # Errors
 /// The write fails (see [`App::write`]).
 pub async fn delete_prefix(app: &App, caller: &Caller, prefix: &str) -> Result<AppReply<u64>, ApiError> {
-    require_schedules(app, caller).await?;
     app.delete_prefix(caller, prefix, Operation::DeleteByPrefix, |outcome| match outcome {
         Outcome::DeletedByPrefix(deleted) => Some(deleted),
         _ => None,
@@ -174,14 +168,9 @@ fn timetable(definition: &Definition) -> Result<Timetable, ApiError> {
     Timetable::new(&definition.timing).map_err(|detail| ApiError::invalid_argument("body", detail))
 }
 
-async fn require_schedules(app: &App, caller: &Caller) -> Result<(), ApiError> {
-    app.require_rule(FeatureLevel::schedules, caller.deadline).await
-}
-
 /// Returns the cluster's calendar time, and brings this node's state up to date. That takes a log entry, because a follower
 /// that has restarted in an idle cluster knows only the time of the last one.
 async fn current_time(app: &App, caller: &Caller) -> Result<Timestamp, ApiError> {
-    require_schedules(app, caller).await?;
     AppReply::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
     app.read_barrier(caller.deadline).await?;
     Ok(app.node.calendar_time())

@@ -91,16 +91,6 @@ pub async fn register(
     caller: Caller,
     mut register: Register,
 ) -> Result<(AppReply<InstanceRegistered>, UndoGuard), ApiError> {
-    if register.unverified.is_some() {
-        app.require_rule(FeatureLevel::instance_health_details, caller.deadline).await?;
-    }
-    // As in a renewal, a note must not keep an instance from being registered.
-    if register.note.is_some()
-        && !app.has_rule(FeatureLevel::instance_health_details, caller.deadline).await?
-    {
-        register.note = None;
-    }
-
     if let Attach::Private(open) = &mut register.attach {
         // With up to four bytes per character, this fits a session's name.
         open.name = format!("{:.64}@{:.63}", register.named.id, register.description.address).into();
@@ -169,9 +159,6 @@ pub async fn deregister_failed(
     caller: Caller,
     named: InstanceRef,
 ) -> Result<AppReply<u64>, ApiError> {
-    if !app.has_rule(FeatureLevel::lists_losses, caller.deadline).await? {
-        return deregister(app, caller, named, None).await;
-    }
     Ok(app.run_recipe(caller, Operation::DeregisterFailed(named)).await?.map(|_| 1))
 }
 
@@ -202,7 +189,6 @@ pub async fn change_override(
     named: InstanceRef,
     change: OverrideChange,
 ) -> Result<AppReply<Instance>, ApiError> {
-    app.require_rule(FeatureLevel::overrides_instances, caller.deadline).await?;
     heartbeat::change(app, caller, Operation::Override(named, change)).await
 }
 
@@ -216,13 +202,8 @@ pub async fn configure(
     name: &str,
     settings: Settings,
 ) -> Result<AppReply<ServiceConfigured>, ApiError> {
-    if settings.strategy.is_some() {
-        app.require_rule(FeatureLevel::service_strategies, caller.deadline).await?;
-    } else if app
-        .node
-        .read(|store| service::settings(store.view(), name))
-        .is_some_and(|it| it.strategy.is_some())
-    {
+    let stored = app.node.read(|store| service::settings(store.view(), name));
+    if settings.strategy.is_none() && stored.is_some_and(|it| it.strategy.is_some()) {
         app.require_rule(FeatureLevel::changes_single_settings, caller.deadline).await?;
     }
     let done = app.run_recipe(caller, Operation::Configure(name.into(), settings)).await?;

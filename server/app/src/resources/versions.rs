@@ -4,7 +4,7 @@ mod read;
 
 use coracle_store::auth::NameSet;
 use coracle_store::versions::{RolledBack, Scope, VersionCommand, VersionOutcome, VersionPolicy};
-use coracle_store::{Action, FeatureLevel, Key, Millis, Outcome, Rejection, Revision};
+use coracle_store::{Action, Key, Millis, Outcome, Rejection, Revision};
 
 use crate::auth::ReadFilter;
 use crate::error::rejection::{epoch_changed, rejection_to_error};
@@ -105,7 +105,6 @@ async fn run(
     caller: Caller,
     command: VersionCommand,
 ) -> Result<AppReply<VersionOutcome>, ApiError> {
-    app.require_rule(FeatureLevel::keeps_versions, caller.deadline).await?;
     let reply = app.propose(caller, Action::Versions(Box::new(command))).await?;
     match reply.result {
         Ok(Outcome::Versions(outcome)) => {

@@ -4,7 +4,6 @@
 
 use coracle_api::{ErrorCode, WatchFrame};
 use coracle_app::auth::audit::Audit;
-use coracle_store::FeatureRule;
 use schemars::JsonSchema;
 
 use super::operation::{Content, schema_of};
@@ -13,13 +12,6 @@ use crate::request::param::Param;
 use crate::response::values;
 
 impl Endpoint {
-    /// Rejects requests until the cluster's feature level has this rule.
-    #[inline(never)]
-    pub fn needs(mut self: Box<Self>, rule: FeatureRule) -> Box<Self> {
-        self.rule = Some(rule);
-        self
-    }
-
     /// Marks a destructive or administrative endpoint. If only some of its requests are, the handler calls
     /// `start_audit` instead.
     #[inline(never)]

@@ -6,7 +6,7 @@ use coracle_app::request::scan::{ObjectFilter, ObjectScan};
 use coracle_recipes::losses::{Family, Object as Listed, Scope};
 use coracle_recipes::topic::SubscriptionName;
 use coracle_recipes::{self as recipes, auth};
-use coracle_store::{FeatureLevel, ResourceType, Selection};
+use coracle_store::{ResourceType, Selection};
 
 use crate::handlers::prelude::*;
 
@@ -26,7 +26,6 @@ pub fn routes() -> Routes {
                 "Exactly one of `name`, `prefix` and `unlisted` is required. This needs `configure` on the queues, \
                  subscriptions or services. `deleted` is the number of problems that were dismissed.",
             )
-            .needs(FeatureLevel::lists_losses)
             .audited(Audit::InFile)
             .operation_id("attention.dismiss")
             .example_query("family=topics&name=orders&subscription=billing"),

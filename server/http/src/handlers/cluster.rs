@@ -44,7 +44,6 @@ async fn show(_: QueryParams<Freshness>, call: Call) -> ApiResult<api::ClusterIn
     // Report this node's local view even without a leader, because that is when operators need it.
 
     let status = app::status(&call.state);
-    let level = app::level(&call.state);
     let role = member::read(&call.state, status.id).map_or(Role::Unknown, |own| members::role(&own));
     let mut body = api::ClusterInfo::new(role);
     body.cluster_id = cluster_id(status.cluster);
@@ -57,24 +56,24 @@ async fn show(_: QueryParams<Freshness>, call: Call) -> ApiResult<api::ClusterIn
     body.committed_index = status.committed;
     body.applied_index = status.applied;
     body.epoch = status.epoch;
-    body.feature_level = level.0.into();
+    body.feature_level = app::level(&call.state).0.into();
     body.newest_level = Some(FeatureLevel::NEWEST.0.into());
     body.hold_level = Some(call.state.config.hold_level);
     env!("CARGO_PKG_VERSION").clone_into(&mut body.version);
     body.unoptimized = cfg!(debug_assertions).then_some(true);
     body.state_hash = Some(format!("{:032x}", status.hash));
     body.history = Some(app::history(&call.state));
-    body.settings = Some(settings(&status.settings, level));
+    body.settings = Some(settings(&status.settings));
     Ok(Reply::read(status.revision, &body))
 }
 
-fn settings(settings: &Settings, level: FeatureLevel) -> api::SettingsInfo {
+fn settings(settings: &Settings) -> api::SettingsInfo {
     let mut body = api::SettingsInfo::default();
     body.quota_bytes = settings.quota_bytes;
     body.history_age = Span::from_millis_saturating(settings.history_age.0);
     body.history_count = settings.history_count.min(UNLIMITED);
     body.history_bytes = settings.history_bytes.min(UNLIMITED);
-    body.history_memory_bytes = level.archives_history().then(|| settings.history_memory().min(UNLIMITED));
+    body.history_memory_bytes = Some(settings.history_memory().min(UNLIMITED));
     body
 }
 
@@ -97,7 +96,7 @@ async fn configure(
     };
 
     let done = app::configure(&call.state, caller, requested).await?;
-    let settings = settings(&done.outcome, app::level(&call.state));
+    let settings = settings(&done.outcome);
     Ok(Reply::written(&done, &settings).audit_note(&body))
 }
 

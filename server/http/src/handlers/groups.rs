@@ -181,9 +181,7 @@ async fn join(
     let GroupSummary { size, view } = done.outcome.group;
     let revision = done.revision.0;
     let body = api::Joined { id, session: wire::session(session), valid_for, size, view: view.0, revision };
-    Ok(Reply::written(&done, &body)
-        .created_if(done.outcome.is_new)
-        .header(respond::CLAIM, claim.recorded(&call)))
+    Ok(Reply::written(&done, &body).created_if(done.outcome.is_new).header(respond::CLAIM, claim.recorded()))
 }
 
 params! { struct LeaveParams {

@@ -84,8 +84,7 @@ fn routes() -> Routes {
 
 const WITHIN: Param = pattern("^[0-9a-f]{16}(, ?[0-9a-f]{16}){0,31}$")
     .description(
-        "The sessions of the locks that the caller holds while it waits, so that deadlock detection includes them. \
-         Ignored below feature level 8.",
+        "The sessions of the locks that the caller holds while it waits, so that deadlock detection includes them.",
     )
     .header("Coracle-Within", "7587d8aa00000001")
     .example("7587d8aa00000001");
@@ -161,7 +160,7 @@ async fn acquire_many(
         return Err(bad_body(format!("items: must list 1 to {MAX_LOCKS_PER_CLAIM} locks actual={count}")));
     }
 
-    call.state.sync_normalization_level(call.deadline).await?;
+    call.state.require_served_level(call.deadline).await?;
     let mut locks = Vec::with_capacity(count);
     for item in body.items {
         let name = names::object(&call.state, "locks", &item.name)
@@ -179,7 +178,7 @@ async fn acquire_many(
     claims::make_claim(call, caller, options, claim).await
 }
 
-/// The enclosing sessions. They only improve deadlock detection, so an older feature level ignores them.
+/// The enclosing sessions.
 impl QueryField for Vec<SessionId> {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Some(text) = String::parse(param, input)? else { return Ok(None) };
@@ -188,7 +187,7 @@ impl QueryField for Vec<SessionId> {
             let detail = format!("must be 1 to {MAX_ENCLOSING_SESSIONS} session IDs, separated by commas");
             return Err(bad_query("within", detail));
         };
-        Ok(app::detects_nesting(&input.call.state).then_some(sessions))
+        Ok(Some(sessions))
     }
 }
 

@@ -68,7 +68,6 @@ fn routes() -> Routes {
             .audited(Audit::InFile)
             .with_values()
             .example_body(r#"{"max_in_flight":20}"#)
-            .needs(FeatureLevel::queue_flow_control)
             .problems(&[QueueKindMismatch, NotImplemented]),
         Endpoint::delete("/v1/queues/{name}", delete, Object(Verb::Purge))
             .summary("Delete a queue with all its messages.")
@@ -81,8 +80,7 @@ fn routes() -> Routes {
         Endpoint::post("/v1/queues/{name}/expedite", expedite, Object(Verb::Write))
             .summary("End the delay or retry backoff of waiting messages.")
             .description("Each keeps its ID, its deliveries and its position in its group.")
-            .audited(Audit::InFile)
-            .needs(FeatureLevel::expedites_messages),
+            .audited(Audit::InFile),
         Endpoint::post("/v1/queues/{name}/open", open, Object(Verb::Read))
             .summary("Resume delivery, or signal or release the filling generation of a barrier queue.")
             .audited(Audit::InFile)

@@ -25,7 +25,6 @@ fn routes() -> Routes {
         Endpoint::delete("/v1/rates/{name}", reset, Object(Verb::Purge))
             .summary("Refill a rate limit's bucket.")
             .audited(Audit::InFile)
-            .needs(FeatureLevel::rate_limits)
             .problems(&[NotImplemented]),
         Endpoint::post("/v1/rates/{name}/take", take, Object(Verb::Write))
             .summary("Take tokens, or wait for them.")
@@ -34,7 +33,6 @@ fn routes() -> Routes {
                  in order of arrival, and one whose tokens would not arrive within that time is denied at \
                  once.",
             )
-            .needs(FeatureLevel::rate_limits)
             .problems(&[TooManyWaiters, NotImplemented]),
     ]
 }

@@ -32,7 +32,6 @@ fn routes() -> Routes {
             .audited(Audit::InFile)
             .operation_id("schedules.delete_many")
             .example_query("prefix=app/")
-            .needs(FeatureLevel::schedules)
             .problems(&[NotImplemented]),
         Endpoint::get("/v1/schedules/{name}", show, Object(Verb::Read))
             .summary("Get a schedule with its next times and recent runs.")
@@ -49,29 +48,24 @@ fn routes() -> Routes {
             .with_values()
             .required_body(r#"{"cron":"12 3 * * *","zone":"Europe/Berlin","queue":"reports"}"#)
             .statuses(&[200, 201])
-            .needs(FeatureLevel::schedules)
             .problems(&[QueueKindMismatch, ScheduleNotFound, NotImplemented]),
         Endpoint::delete("/v1/schedules/{name}", delete, Object(Verb::Purge))
             .summary("Delete a schedule, but not the messages that it has sent.")
             .audited(Audit::InFile)
-            .needs(FeatureLevel::schedules)
             .problems(&[ScheduleNotFound, NotImplemented]),
         Endpoint::post("/v1/schedules/{name}/pause", pause, Object(Verb::Configure))
             .summary("Pause a schedule.")
             .audited(Audit::InFile)
             .with_values()
-            .needs(FeatureLevel::schedules)
             .problems(&[ScheduleNotFound, NotImplemented]),
         Endpoint::post("/v1/schedules/{name}/resume", resume, Object(Verb::Configure))
             .summary("Resume a schedule, without firing the times of the pause.")
             .audited(Audit::InFile)
             .with_values()
-            .needs(FeatureLevel::schedules)
             .problems(&[ScheduleNotFound, RevisionMismatch, NotImplemented]),
         Endpoint::post("/v1/schedules/{name}/trigger", trigger, Object(Verb::Write))
             .summary("Run a schedule now, in addition to its due times.")
             .audited(Audit::InFile)
-            .needs(FeatureLevel::schedules)
             .problems(&[ScheduleNotFound, QueueFull, QueueKindMismatch, TopicFull, NotImplemented]),
     ]
 }

@@ -157,7 +157,7 @@ async fn put(
     });
     let reply =
         Reply::written(&done, &body::registered(&named.id, current_state, permanent)).created_if(*is_new);
-    Ok(reply.header(header::LOCATION, location).header(respond::CLAIM, claim.recorded(&call)))
+    Ok(reply.header(header::LOCATION, location).header(respond::CLAIM, claim.recorded()))
 }
 
 params! { struct RenewParams {

@@ -14,7 +14,6 @@ use coracle_app::auth::audit::deleted_ranges;
 use coracle_app::error::rejection;
 use coracle_app::request::objects::aside;
 use coracle_app::resources::txn as app;
-use coracle_store::auth::NameSet;
 use coracle_store::command::Transaction;
 use coracle_store::{Operation, limits};
 use http::HeaderMap;
@@ -76,7 +75,7 @@ impl Payload for TxnBody {
 
 async fn run(
     QueryParams(comment): QueryParams<Comment>,
-    Write(mut call, mut caller, TxnBody(txn, warning)): Write<TxnBody>,
+    Write(call, mut caller, TxnBody(txn, warning)): Write<TxnBody>,
 ) -> ApiResult<api::TxnResult> {
     let words_of = |branch: &[api::TxnStep]| branch.iter().map(|it| it.operation.word()).collect::<Vec<_>>();
     let words = words_of(&txn.then);
@@ -84,30 +83,13 @@ async fn run(
 
     check_unique_keys(&txn.then)?;
     check_unique_keys(&txn.otherwise)?;
-    if txn
-        .then
-        .iter()
-        .chain(&txn.otherwise)
-        .any(|it| matches!(it.operation, api::Operation::AckSubscription { .. }))
-    {
-        call.state.require_rule(FeatureLevel::acks_subscriptions_in_transactions, call.deadline).await?;
-    }
-
     let conditions = txn.compares.into_iter().map(|it| parts::condition(&call.state, it));
     let transaction = Transaction {
         conditions: conditions.collect::<HandlerResult<_>>()?,
         then: parts::operations(&call.state, txn.then)?,
         otherwise: parts::operations(&call.state, txn.otherwise)?,
     };
-    comment.add_to(&mut caller, &call).await?;
-
-    if app::is_oversized(&call.state, &caller, &transaction).await? {
-        // The error reveals something about the size of the values.
-        for key in app::gets(&transaction) {
-            call.require(|| Verb::Read.on(NameSet::One(key.clone()))).await?;
-        }
-        return Err(app::response_too_large().into());
-    }
+    comment.add_to(&mut caller);
 
     let Transaction { then, otherwise, .. } = &transaction;
     let audit = call.start_audit(Audit::InFile, || range_deletes(then.iter().chain(otherwise)));

@@ -39,8 +39,7 @@ fn routes() -> Routes {
             )
             .audited(Audit::InFile)
             .operation_id("versions.purge")
-            .example_query("prefix=config/")
-            .needs(FeatureLevel::keeps_versions),
+            .example_query("prefix=config/"),
         Endpoint::get("/v1/versions/diff", diff, Authenticated)
             .summary("List the keys that differ between two revisions.")
             .with_values()
@@ -56,7 +55,6 @@ fn routes() -> Routes {
             .audited(Audit::InFile)
             .operation_id("versions.rollback")
             .example_query("prefix=config/")
-            .needs(FeatureLevel::keeps_versions)
             .problems(&[Compacted, RevisionMismatch]),
         Endpoint::get("/v1/versions/policies", policies, Authenticated)
             .summary("List the versioned prefixes.")
@@ -66,14 +64,12 @@ fn routes() -> Routes {
             .description("Requires `configure` on the prefix. Versioned prefixes must not overlap.")
             .audited(Audit::InFile)
             .operation_id("versions.set_policy")
-            .needs(FeatureLevel::keeps_versions)
             .problems(&[AlreadyExists]),
         Endpoint::delete("/v1/versions/policies", delete_policy, Authenticated)
             .summary("Stop keeping versions under a prefix, and remove them.")
             .description("Requires `configure` on the prefix. The keys themselves stay.")
             .audited(Audit::InFile)
-            .operation_id("versions.delete_policy")
-            .needs(FeatureLevel::keeps_versions),
+            .operation_id("versions.delete_policy"),
     ]
 }
 
@@ -228,7 +224,7 @@ async fn rollback(
     Write(mut call, mut caller, ()): Write,
 ) -> ApiResult<api::RolledBack> {
     let scope = authorized_scope(&mut call, params.scope, Verb::Write).await?;
-    params.comment.add_to(&mut caller, &call).await?;
+    params.comment.add_to(&mut caller);
     let done = app::rollback(&call.state, caller, scope, params.revision, params.if_unchanged_since).await?;
     Ok(Reply::written(&done, &body::rolled_back(&done)))
 }

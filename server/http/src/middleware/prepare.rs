@@ -25,28 +25,21 @@ fn parse(call: &mut Context, headers: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Requires the endpoint's feature rule, and encodes the stored values in the response as the client can read them.
+/// Waits for the state that an unusual name needs, and encodes the stored values in the response as the client can read them.
 pub fn adapt_to_versions(request: Request, mut next: impl InnerService) -> impl Future<Output = LayerResult> {
     let call = Context::of_request(&request);
     let Context { endpoint, values, deadline, .. } = *call;
-    // A freshly started node may not know yet whether the cluster normalizes names.
+    // A node without state cannot know whether an object has this name unnormalized.
     let writes_unusual_name = !endpoint.method.is_safe()
         && !endpoint.recipe.is_empty()
         && call.uri.path().bytes().any(|byte| byte == b'%' || !byte.is_ascii());
-    if endpoint.rule.is_none() && !writes_unusual_name && values == ValueEncoding::Inline {
+    if !writes_unusual_name && values == ValueEncoding::Inline {
         return Either::Left(next.call(request));
     }
 
     let state = call.state.clone();
     Either::Right(Box::pin(async move {
-        let mut checked = Ok(());
-        if let Some(rule) = endpoint.rule {
-            checked = state.require_rule(rule, deadline).await;
-        }
-        if writes_unusual_name && checked.is_ok() {
-            checked = state.sync_normalization_level(deadline).await;
-        }
-        if let Err(error) = checked {
+        if writes_unusual_name && let Err(error) = state.require_served_level(deadline).await {
             // The request is authorized, so its failure is audited like that of a handler.
             return Ok(HttpError::from(error).into_response());
         }

@@ -46,7 +46,7 @@ pub fn definitions() -> Value {
     let text = &json!({ "type": "string" });
     json!({
         "Coracle-Claim": header("The name under which the claim is recorded.", text),
-        "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`. The incarnation is absent below feature level 7.", text),
+        "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`.", text),
         "Coracle-Create-Revision": header("The revision at which the key was created.", number),
         "Coracle-Batch": header("With `format=raw`, `true` if the body is a batch of a barrier queue.", &json!({"type": "boolean"})),
         "Coracle-Deliveries": header("With `format=raw`, the number of times that the message has been delivered, including this one.", number),

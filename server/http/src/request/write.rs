@@ -2,7 +2,7 @@
 
 use coracle_api::ErrorCode;
 use coracle_app::Caller;
-use coracle_store::{ClaimId, FeatureLevel, IdempotencyKey, limits};
+use coracle_store::{ClaimId, IdempotencyKey, limits};
 use http::{HeaderMap, header};
 
 use crate::request::call::Context;
@@ -79,19 +79,17 @@ impl ClaimName {
         Caller { claim: self.claim.as_deref().map_or(ClaimId::UNNAMED, ClaimId::from_name), ..caller }
     }
 
-    /// Returns the value of the response header `Coracle-Claim`, if the cluster's feature level records claim names.
-    pub fn recorded(self, call: &Context) -> Option<String> {
-        self.claim.filter(|_| call.state.tracks_claims())
+    /// Returns the value of the response header `Coracle-Claim`.
+    pub fn recorded(self) -> Option<String> {
+        self.claim
     }
 }
 
 impl Comment {
-    pub async fn add_to(self, caller: &mut Caller, call: &Context) -> HandlerResult<()> {
+    pub fn add_to(self, caller: &mut Caller) {
         if !self.comment.is_empty() {
-            Box::pin(call.state.require_rule(FeatureLevel::keeps_versions, call.deadline)).await?;
             caller.comment = Some(self.comment);
         }
-        Ok(())
     }
 }
 
@@ -106,18 +104,15 @@ impl Context {
                 let detail = format!("must be 1 to {} bytes", limits::IDEMPOTENCY_KEY_BYTES);
                 return Err(bad_header("idempotency-key", detail));
             }
-            let fingerprint = self.fingerprint(headers, body, false);
+            let fingerprint = self.fingerprint(headers, body);
             caller.idempotency = Some(IdempotencyKey { key: key.into(), fingerprint });
-            caller.legacy_fingerprint =
-                self.query.has(&["wait"]).then(|| self.fingerprint(headers, body, true));
         }
         self.query.finish()?;
         Ok(caller)
     }
 
-    /// Hashes the request. `wait` is left out unless `with_wait` is set, because a retry waits only for its remaining
-    /// time.
-    fn fingerprint(&self, headers: &HeaderMap, body: &[u8], with_wait: bool) -> u64 {
+    /// Hashes the request. `wait` is left out, because a retry waits only for its remaining time.
+    fn fingerprint(&self, headers: &HeaderMap, body: &[u8]) -> u64 {
         let mut hasher = xxhash_rust::xxh3::Xxh3::new();
         let mut part = |bytes: &[u8]| {
             hasher.update(&(bytes.len() as u64).to_le_bytes());
@@ -126,9 +121,7 @@ impl Context {
 
         part(self.endpoint.method.as_str().as_bytes());
         part(self.uri.path().as_bytes());
-        for (name, value) in
-            self.query.canonical().into_iter().filter(|(name, _)| with_wait || *name != "wait")
-        {
+        for (name, value) in self.query.canonical().into_iter().filter(|(name, _)| *name != "wait") {
             part(name.as_bytes());
             part(value.as_bytes());
         }

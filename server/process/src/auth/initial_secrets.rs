@@ -63,13 +63,6 @@ pub fn write_bootstrap_request(
         return Ok(());
     };
 
-    if config.hold_level {
-        return Err(
-            "--admin-token-file cannot be combined with --hold-level for a new cluster: remove --hold-level"
-                .to_owned(),
-        );
-    }
-
     let given = read_token_file(file)?;
     let generated = (given.is_none() && token_generator(config) == config.name).then(admin::generate_token);
     let digest = given.as_ref().or(generated.as_ref()).map(|token| *admin::digest(token));

@@ -15,6 +15,7 @@ use coracle_raft::node::StartMode;
 use coracle_raft::storage::identity::NodeIdentity;
 use coracle_raft::storage::member_key::MemberKey;
 use coracle_raft::types::{Member, PublicKey};
+use coracle_store::FeatureLevel;
 use http::Method;
 use serde::Serialize;
 
@@ -41,8 +42,7 @@ struct JoinRequestBody<'a> {
     name: &'a str,
     peer: &'a str,
     client_url: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
+    key: String,
 }
 
 async fn warn_and_pause(cause: &str, reminder: &LogReminder) {
@@ -130,6 +130,7 @@ impl JoiningNode<'_> {
         client: &JoinClient<'_>,
         key: &PublicKey,
     ) -> Result<(String, StartMode), JoinFailure> {
+        check_feature_level(client).await?;
         let mut name = self.choose_name(client).await?;
         loop {
             match self.request_membership(&name, client, key).await {
@@ -174,21 +175,9 @@ impl JoiningNode<'_> {
         key: &PublicKey,
     ) -> Result<MemberAdded, JoinFailure> {
         let key = key.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"));
-        let mut add =
-            JoinRequestBody { name, peer: &self.own.peer, client_url: &self.own.client, key: Some(key) };
-        let body = |add: &JoinRequestBody| {
-            serde_json::to_vec(add).map(Bytes::from).map_err(|e| JoinFailure::Permanent(e.to_string()))
-        };
-
-        let response = match client.request(&Method::POST, "/v1/members", &body(&add)?).await {
-            // Earlier versions reject the `key` field.
-            Err(JoinFailure::Permanent(cause)) if cause.contains("unknown field `key`") => {
-                add.key = None;
-                client.request(&Method::POST, "/v1/members", &body(&add)?).await?
-            }
-            response => response?,
-        };
-        parse_response(&response)
+        let add = JoinRequestBody { name, peer: &self.own.peer, client_url: &self.own.client, key };
+        let body = serde_json::to_vec(&add).map_err(|e| JoinFailure::Permanent(e.to_string()))?;
+        parse_response(&client.request(&Method::POST, "/v1/members", &body.into()).await?)
     }
 
     fn start(&self, name: String, response: MemberAdded) -> Result<(String, StartMode), String> {
@@ -213,6 +202,20 @@ impl JoiningNode<'_> {
         tracing::info!(id, name, "admitted to the cluster");
         Ok((name, StartMode::Join { id, cluster, members, votes: !self.config.learner }))
     }
+}
+
+/// Fails while this build would not serve in the cluster. A new cluster is below that level until it has a leader.
+async fn check_feature_level(client: &JoinClient<'_>) -> Result<(), JoinFailure> {
+    // A token for joining need not allow this request. The node then says why it does not serve.
+    let Ok(status) = client.request(&Method::GET, "/v1/cluster", &Bytes::new()).await else { return Ok(()) };
+    let level = parse_response::<ClusterInfo>(&status)?.feature_level;
+    let needed = u64::from(FeatureLevel::OLDEST_SERVED.0);
+    if level >= needed {
+        return Ok(());
+    }
+    Err(JoinFailure::Temporary(format!(
+        "that cluster has no leader yet, or runs a release before the previous one and must be upgraded first feature_level={level} needed={needed}"
+    )))
 }
 
 /// The first of n1, n2, n3 … that no member has.

@@ -92,11 +92,9 @@ async fn transaction_responses_have_bounded_cost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transaction_responses_through_a_follower_have_bounded_cost() {
-    for arguments in [&[][..], &["--hold-level"]] {
-        let mut cluster = start(2, arguments).await;
-        let follower = cluster.follower().await;
-        oversized_transactions(&cluster.nodes, cluster.nodes[follower].http()).await;
-    }
+    let mut cluster = start(2, &[]).await;
+    let follower = cluster.follower().await;
+    oversized_transactions(&cluster.nodes, cluster.nodes[follower].http()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -94,10 +94,6 @@ pub(super) async fn changing_leaders(cluster: &Rc<Cluster>) -> Verdict {
 
 /// Repeats a fault, which gets the round and the leader, until a dead holder expires.
 async fn flap(cluster: &Rc<Cluster>, ttl: Duration, fault: impl AsyncFn(u32, Rc<Machine>)) -> Verdict {
-    let level = cluster.machine_at(0).inspect(|node| node.read(coracle_store::Store::level));
-    if !level.is_some_and(coracle_store::FeatureLevel::counts_down_sessions) {
-        return Ok(());
-    }
     // No TTL can run out between two faults.
     let between_faults = (ttl / 6).max(Duration::from_millis(2500));
     let holders =

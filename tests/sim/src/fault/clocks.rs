@@ -28,9 +28,7 @@ pub async fn corrected_clocks(injection: &FaultContext) {
         conditions.faults.get() == 1 && conditions.faults_begun.get() as usize == cluster.plan.faults.len()
     })
     .await;
-    let can_correct =
-        || cluster.world.ledger.borrow().entries.last().is_some_and(|it| it.level.corrects_clocks());
-    if cluster.recovers().await.is_err() || !can_correct() {
+    if cluster.recovers().await.is_err() {
         return;
     }
 

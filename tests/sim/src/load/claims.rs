@@ -142,14 +142,14 @@ async fn program<K: ClaimKind>(
         let open = OpenSession::new(generate_session_id(Epoch::FIRST), Millis(ttl));
         let (id, valid_for) = session::open(&app, caller, open).await?.outcome;
         validity::record("opening", id, received, valid_for.as_duration());
-        Ok((id, app.tracks_claims()))
+        Ok(id)
     };
     let opened =
         client.call_until_decided(subject, format!("open a session for {ttl}ms"), CALL_TIMEOUT, open).await;
-    let Some(&(id, knows_claims)) = opened.success() else { return Vec::new() };
+    let Some(&id) = opened.success() else { return Vec::new() };
 
     // Two tasks can share a session only if their claims are named.
-    let has_names = knows_claims && rng.chance(0.6);
+    let has_names = rng.chance(0.6);
     // A release without a name or a token that arrives late would end the next hold of its session.
     let strays = client.stray_requests.get();
     let task = async |_| {

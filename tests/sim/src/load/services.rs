@@ -35,11 +35,6 @@ fn keys() -> Selection {
     Selection::Prefix(prefix(NAME))
 }
 
-/// Whether the cluster has reached the feature level of notes and unverified instances.
-fn has_notes(load_context: &LoadContext) -> bool {
-    load_context.ledger().entries.last().is_some_and(|entry| entry.level.instance_health_details())
-}
-
 pub async fn run(load_context: LoadContext) -> Verdict {
     let balancer = load_context.client("balancer");
     let settings =
@@ -96,7 +91,6 @@ async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<
         InstanceDescription { address, zone, weight: rng.draw(1..=3), ..InstanceDescription::default() };
     let note = rng.pick(&NOTES);
     let unverified = rng.chance(0.5).then_some(true);
-    let (note, unverified) = if has_notes(load_context) { (note, unverified) } else { (None, None) };
 
     let request = async move |app, caller: Caller| {
         let received = caller.received;
@@ -132,7 +126,7 @@ async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<
 
 async fn renew(client: &Client, named: InstanceRef, lease: &mut Lease<'_>) -> Verdict {
     let status = client.rng.chance(0.3).then(|| client.rng.pick(&STATUSES));
-    let note = status.filter(|_| has_notes(lease.scene)).and_then(|_| client.rng.pick(&NOTES));
+    let note = status.and_then(|_| client.rng.pick(&NOTES));
     let what = format!("renew {named:?} status={status:?} note={note:?}");
     let request = async move |app, caller: Caller| {
         let received = caller.received;

@@ -72,7 +72,6 @@ impl SendMessage {
     }
 
     /// Sets a deduplication ID, and replaces the waiting messages that have it. The new message is never a duplicate.
-    /// Requires feature level 10, and 11 to replace a message that waits for a retry.
     pub fn replace(mut self, dedup_id: impl Into<String>) -> Self {
         self.replaces = true;
         self.dedup_id(dedup_id)

@@ -94,8 +94,7 @@ impl Instance {
         self
     }
 
-    /// Lets a health check decide the status. The instance is not picked until the check first succeeds. This needs
-    /// feature level 8.
+    /// Lets a health check decide the status. The instance is not picked until the check first succeeds.
     pub fn check(mut self, check: HealthCheck) -> Self {
         self.check = Some(check);
         self

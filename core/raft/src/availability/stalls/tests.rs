@@ -5,7 +5,7 @@ use crate::availability::sample::fixture::healthy;
 
 /// The followers reach each other and the leader.
 fn rehearsals(sample: &Sample) -> BTreeMap<NodeId, Rehearsal> {
-    let reached = sample.peers.iter().filter_map(|(id, report)| Some((*id, (*report)?))).collect();
+    let reached = sample.peers.iter().map(|(id, report)| (*id, *report)).collect();
     let rehearsal = Rehearsal { reached, reaches_leader: true, may_lead: true, has_backlog: Some(false) };
     sample.peers.keys().map(|id| (*id, rehearsal.clone())).collect()
 }
@@ -39,7 +39,6 @@ fn a_leader_that_cannot_commit_resigns_unless_a_successor_would_wait_too() {
     assert_eq!(waits(|it| it.peer(2).intake = MAX_RATE_TO_BEAT), None, "more large writes");
     assert_eq!(waits(|it| it.purged = 1), None, "the followers need a snapshot");
     assert_eq!(waits(|it| _ = it.peers.remove(&3)), None, "the others are no majority");
-    assert_eq!(waits(|it| _ = it.peers.insert(3, None)), None, "an older version reports nothing");
 }
 
 #[test]
@@ -78,7 +77,7 @@ fn a_follower_with_a_lasting_fault_of_its_own_causes_no_rehearsals() {
 #[test]
 fn one_fast_follower_of_four_does_not_hide_that_the_others_receive_nothing() {
     let mut sample = Sample { last_log: 2, voters: vec![(1..=5).collect()], ..healthy(1) };
-    sample.peers.extend([4, 5].map(|id| (id, Some(ProgressReport::default()))));
+    sample.peers.extend([4, 5].map(|id| (id, ProgressReport::default())));
     sample.peer(2).intake = MAX_RATE_TO_BEAT;
     sample.peer(2).log_end = (1, 2);
     assert_eq!(decide(&sample, &rehearsals(&sample)).map(|(cause, _)| cause), Some(Stall::Commits));

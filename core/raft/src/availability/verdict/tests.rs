@@ -88,11 +88,6 @@ fn a_node_is_behind_only_if_others_apply_more() {
         sample.applied += 1;
     };
     assert!(matches!(first_outage(healthy(2), trickle), Some((Outage::Behind, ..=4))));
-    let mut with_older_leader = healthy(2);
-    with_older_leader.peers.insert(1, None);
-    assert_eq!(first_outage(with_older_leader.clone(), all_lag), Some((Outage::Behind, 2)));
-    with_older_leader.own.cpu_delay = BUSY_DELAY;
-    assert_eq!(first_outage(with_older_leader, all_lag), None, "overload");
 }
 
 #[test]
@@ -125,7 +120,6 @@ fn a_new_leader_cannot_serve_without_a_commit_unless_disks_or_large_entries_expl
     );
     assert_eq!(first_outage(waiting(), |it| it.peer(2).delay.0 += 100), Some((Outage::CannotCommit, 32)));
     assert_eq!(first_outage(waiting(), |it| it.peer(2).intake = IDLE_BYTES_PER_SECOND), None);
-    assert_eq!(first_outage(waiting(), |it| _ = it.peers.insert(2, None)), Some((Outage::CannotCommit, 32)));
     let overloaded = |sample: &mut Sample| {
         sample.last_log += 10;
         sample.applied += 1;

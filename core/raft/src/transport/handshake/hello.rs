@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::BufMut;
-use coracle_store::{Epoch, FeatureLevel};
+use coracle_store::Epoch;
 
 use super::reject::RejectReason;
 use crate::codec::{self, Input, Malformed};
@@ -11,19 +11,16 @@ use crate::transport::wire::{FrameKind, PeerFrame, put_frame};
 use crate::types::{NodeId, Vote};
 
 /// The newest peer protocol version that this build supports. A peer may use an older one, but never a newer one:
-/// the newer side adapts. Version 2 is used from feature level 2 on, to keep out builds that cannot apply its entries
-/// ([`version`]). Version 3 adds the epoch to the hello, and only a restored cluster at feature level 7 uses it.
+/// the newer side adapts. Version 2 keeps out builds that predate feature levels. Version 3 adds the epoch to the hello, and
+/// only a restored cluster uses it.
 pub const PROTOCOL: u16 = 3;
+const WITHOUT_EPOCH: u16 = 2;
 const WITH_EPOCH: u16 = 3;
 
-/// Returns the protocol version for a node at this feature level and with this epoch.
+/// Returns the protocol version for a node with this epoch.
 #[must_use]
-pub fn version(level: FeatureLevel, epoch: Option<Epoch>) -> u16 {
-    match epoch {
-        Some(_) => WITH_EPOCH,
-        None if !level.peer_protocol_2() => 1,
-        None => 2,
-    }
+pub fn version(epoch: Option<Epoch>) -> u16 {
+    if epoch.is_some() { WITH_EPOCH } else { WITHOUT_EPOCH }
 }
 
 /// First bytes of every connection.
@@ -96,7 +93,7 @@ pub struct Hello {
     /// Index of the last durable entry of the sender; 0 if its log is empty.
     pub last_log: u64,
     pub vote: Vote,
-    /// The sender's process ID. 0 means an older version, or a probe that only checks which process is listening.
+    /// The sender's process ID. 0 means a probe that only checks which process is listening.
     pub process: u64,
     /// See [`LocalInfo::epoch`].
     pub epoch: Option<Epoch>,
@@ -122,7 +119,6 @@ impl Hello {
                 out.put_u64_le(self.epoch.map_or(0, |epoch| epoch.0));
             }
         };
-        // Older builds write 0 as the id of this frame and do not read it.
         put_frame(out, FrameKind::Hello, self.process, put).expect("a hello fits in a frame");
     }
 

@@ -11,15 +11,14 @@ use crate::codec::{Input, Malformed};
 use crate::transport::wire::{FrameKind, put_frame};
 use crate::types::NodeId;
 
-/// The frame id of a reason that is only for older builds. They ignore the id and read no further; the real reason is
-/// in the next frame.
+/// The frame id of a reason that 0.1.7 sends for older builds. The real reason is in the next frame.
 pub(crate) const FALLBACK: u64 = 1;
 
 /// Why a peer rejects this node. A rejection lasts until an operator changes something. The `Display` text is written
 /// for the rejected node's log, and "it" is the rejecting peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RejectReason {
-    /// The peer belongs to another cluster. Its `--initial-cluster` is included, unless it runs an older version.
+    /// The peer belongs to another cluster. Its `--initial-cluster` is included, except in the response to a probe.
     ForeignCluster { theirs: u128, initial_members: Option<String> },
     /// A different node listens at the dialed address.
     WrongNode { theirs: NodeId },
@@ -61,14 +60,7 @@ impl fmt::Display for RejectReason {
 
 impl RejectReason {
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        if let Self::Restored(restored) = self {
-            restored.for_older_builds().put_as(FALLBACK, out);
-        }
-        self.put_as(0, out);
-    }
-
-    fn put_as(&self, id: u64, out: &mut Vec<u8>) {
-        put_frame(out, FrameKind::Reject, id, |out| self.put_body(out)).expect("a rejection fits in a frame");
+        put_frame(out, FrameKind::Reject, 0, |out| self.put_body(out)).expect("a rejection fits in a frame");
     }
 
     pub(super) fn put_body(&self, out: &mut Vec<u8>) {

@@ -3,9 +3,7 @@
 
 use coracle_store::{Epoch, Incarnation, Store};
 
-use super::reject::RejectReason;
-
-/// The details of [`RejectReason::Restored`].
+/// The details of [`super::reject::RejectReason::Restored`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredCluster {
     pub cluster: u128,
@@ -18,7 +16,7 @@ pub struct RestoredCluster {
     pub relation: ClusterRelation,
     /// The incarnation of the predecessor that `relation` refers to, if it is known.
     pub predecessor_incarnation: Option<Incarnation>,
-    /// As in [`RejectReason::ForeignCluster`].
+    /// As in [`super::reject::RejectReason::ForeignCluster`].
     pub initial_cluster: String,
 }
 
@@ -80,26 +78,12 @@ impl RestoredCluster {
     pub fn is_declared_for(&self, epoch: Option<Epoch>) -> bool {
         self.relation == ClusterRelation::Replaced || (epoch.is_some() && self.declared_at > epoch)
     }
-
-    /// The closest reason that releases 0.1.0 and 0.1.1 understand.
-    pub(crate) fn for_older_builds(&self) -> RejectReason {
-        let initial_members = match self.relation {
-            // They stop for it, and advise an empty directory and --join.
-            ClusterRelation::Replaced => return RejectReason::Removed,
-            // They log "--initial-cluster is {founders} there and … here", if it contains a comma.
-            ClusterRelation::Predecessor => format!(
-                "not the cause (that cluster was restored from a backup of this one, so stop one of the two): it is {}",
-                self.initial_cluster
-            ),
-            ClusterRelation::Unknown => self.initial_cluster.clone(),
-        };
-        RejectReason::ForeignCluster { theirs: self.cluster, initial_members: Some(initial_members) }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transport::RejectReason;
 
     fn root(incarnation: Option<u64>) -> LineageRoot {
         LineageRoot { cluster: 1, incarnation: incarnation.map(Incarnation) }

@@ -64,8 +64,6 @@ pub fn append(body: &Bytes) -> Result<AppendEntriesRequest<RaftTypes>, Malformed
 pub enum AppendResponse {
     /// The follower has the whole request on disk.
     Success,
-    /// The follower has the log up to this entry. Only release 0.1.2 sends it, for a heartbeat during a slow fsync.
-    PartialSuccess(Option<LogId>),
     /// The follower does not have the entry that precedes the request.
     Conflict,
     HigherVote(Vote),
@@ -84,10 +82,6 @@ impl From<AppendResult<RaftTypes>> for AppendResponse {
 pub fn put_append_response(out: &mut Vec<u8>, response: &AppendResponse) {
     match response {
         AppendResponse::Success => out.put_u8(0),
-        AppendResponse::PartialSuccess(matched) => {
-            out.put_u8(1);
-            put_optional(out, matched.as_ref());
-        }
         AppendResponse::Conflict => out.put_u8(2),
         AppendResponse::HigherVote(vote) => {
             out.put_u8(3);
@@ -100,7 +94,6 @@ pub fn append_response(body: &[u8]) -> Result<AppendResponse, Malformed> {
     let mut input = Input(body);
     let response = match input.u8()? {
         0 => AppendResponse::Success,
-        1 => AppendResponse::PartialSuccess(log_id(&mut input)?),
         2 => AppendResponse::Conflict,
         3 => AppendResponse::HigherVote(codec::vote(&mut input)?),
         _ => return Err(Malformed("append response")),
@@ -311,7 +304,6 @@ mod tests {
         fn responses_round_trip(vote in a_vote(), other in a_vote(), id in some_id(), last in some_id(), yes: bool) {
             for response in [
                 AppendResponse::Success,
-                AppendResponse::PartialSuccess(id),
                 AppendResponse::Conflict,
                 AppendResponse::HigherVote(vote),
             ] {

@@ -117,7 +117,7 @@ async fn commit_for_an_unconfirmed_log_position_waits_for_the_response() {
 #[tokio::test]
 async fn append_stream_stops_at_the_first_failed_response() {
     type Answers = Box<dyn Fn(u64) -> AppendResponse + Send + Sync>;
-    let bad: [(Answers, _); 3] = [
+    let bad: [(Answers, _); 2] = [
         (
             Box::new(|n| if n == 3 { AppendResponse::Conflict } else { AppendResponse::Success }),
             Ok(Err(AppendError::Conflict { log_id: log_id(3), hint: None })),
@@ -128,13 +128,6 @@ async fn append_stream_stops_at_the_first_failed_response() {
                 _ => AppendResponse::Success,
             }),
             Ok(Err(AppendError::HigherVote(Vote::new(9, 9)))),
-        ),
-        (
-            Box::new(|n| match n {
-                3 => AppendResponse::PartialSuccess(Some(log_id(3))),
-                _ => AppendResponse::Success,
-            }),
-            Ok(Ok(Some(log_id(3)))),
         ),
     ];
     let pair = pair().await;

@@ -132,9 +132,6 @@ fn assess<'a>(member: &MemberStatus, health: Option<&'a MemberHealth>, lag: Opti
         Some(MemberHealth::Unreachable(reason)) => {
             (MemberState::Down, Some(format!("cannot be reached ({reason})")))
         }
-        Some(MemberHealth::OlderVersion) => {
-            (MemberState::Up, Some("runs an older version that does not report its health".to_owned()))
-        }
         Some(MemberHealth::Reported(reported)) => {
             report = Some(&**reported);
             summary.version = Some(reported.version.clone());

@@ -51,10 +51,10 @@ pub(super) fn add_to(summary: &mut Summary, store: &Store, prefix: Option<Prefix
 
 fn problem(store: &Store) -> Option<(Severity, String)> {
     if store.is_full() {
-        let rejected = match (store.has_reserve(), store.level().reserves_for_claims()) {
-            (true, _) => "new messages and large keys",
-            (false, true) => "new keys, messages and other stored data",
-            (false, false) => "writes that add data",
+        let rejected = if store.has_reserve() {
+            "new messages and large keys"
+        } else {
+            "new keys, messages and other stored data"
         };
         return Some((Severity::Critical, format!("The storage quota is full, so {rejected} are rejected.")));
     }

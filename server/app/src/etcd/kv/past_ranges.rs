@@ -59,9 +59,10 @@ pub async fn transact(
 
 /// Whether the query is at a past revision that this node retains, and has not been read yet.
 fn can_resolve(app: &App, query: &RangeQuery) -> bool {
-    query.at.filter(|_| query.resolved_bytes.is_none()).is_some_and(|at| {
-        app.node.read(|store| store.level().archives_history() && store.check_etcd_revision(at).is_ok())
-    })
+    query
+        .at
+        .filter(|_| query.resolved_bytes.is_none())
+        .is_some_and(|at| app.node.read(|store| store.check_etcd_revision(at).is_ok()))
 }
 
 /// Reads the past ranges of one branch of the outermost transaction.

@@ -5,9 +5,7 @@ use coracle_recipes::barrier::{
     self, BarrierPassage, BreakReason, Enter, Kind, Operation, Outcome, Rejection,
 };
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{
-    Attach, Cause, Event, FeatureLevel, Key, Revision, Selection, SessionId, Store, Timestamp,
-};
+use coracle_store::{Attach, Cause, Event, Key, Revision, Selection, SessionId, Store, Timestamp};
 
 use super::missing;
 use crate::claim::{Claim, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session};
@@ -279,10 +277,6 @@ pub async fn leave(
     wait: Span,
     strict: Option<bool>,
 ) -> Result<Deferred<AppReply<BarrierLeft>>, ApiError> {
-    if strict == Some(true) {
-        app.require_rule(FeatureLevel::records_removed_parties, caller.deadline).await?;
-    }
-
     let is_strict = strict.unwrap_or(claim.failed.is_none());
     let name = claim.barrier.clone();
     let id = claim.id.clone();

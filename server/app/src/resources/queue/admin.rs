@@ -2,13 +2,10 @@
 
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::Control;
-use coracle_recipes::queue::{
-    self, Config, FlowChange, MessageId, Operation, Outcome, Rejection, Statistics,
-};
+use coracle_recipes::queue::{self, Config, FlowChange, MessageId, Operation, Outcome, Statistics};
 use coracle_store::{FeatureLevel, Revision, SessionId};
 
 use super::{QUEUES, QueueSnapshot, moved};
-use crate::error::queue::rejection_error;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
@@ -41,9 +38,6 @@ pub async fn configure(
     config: Config,
     flow: FlowChange,
 ) -> Result<AppReply<QueueConfigured>, ApiError> {
-    if config.ttl.is_some() {
-        app.require_rule(FeatureLevel::expires_queues, caller.deadline).await?;
-    }
     if config.max_bytes.is_some() {
         app.require_rule(FeatureLevel::limits_queue_bytes, caller.deadline).await?;
     }
@@ -51,7 +45,6 @@ pub async fn configure(
     let operation = if flow == FlowChange::default() {
         Operation::Configure(name.into(), Some(config.clone()))
     } else {
-        app.require_rule(FeatureLevel::queue_flow_control, caller.deadline).await?;
         Operation::ConfigureFlow { queue: name.into(), config: config.clone().into(), flow }
     };
     configured(app, app.run_recipe(caller, operation).await?, name, config).await
@@ -67,7 +60,6 @@ pub async fn change_flow(
     name: &str,
     flow: FlowChange,
 ) -> Result<AppReply<QueueConfigured>, ApiError> {
-    app.require_rule(FeatureLevel::queue_flow_control, caller.deadline).await?;
     let done = app.run_recipe(caller, Operation::ChangeFlow(name.into(), flow)).await?;
     configured(app, done, name, queue::default_config(name)).await
 }
@@ -155,10 +147,6 @@ pub async fn transfer(
 /// # Errors
 /// There is no such queue.
 pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
-    if !app.has_rule(FeatureLevel::queue_delete, caller.deadline).await? {
-        return delete_in_parts(app, caller, name).await;
-    }
-
     // A barrier queue is deleted only once the items of its ended generations are settled.
     let delete = || Operation::Delete(name.into());
     let mut done = moved(app.run_recipe(caller.clone(), delete()).await?)?;
@@ -168,18 +156,6 @@ pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u6
         done = moved(app.run_part(&caller, part, delete()).await?)?;
     }
     Ok(done.map(|(deleted, _)| deleted))
-}
-
-/// Deletes a queue at feature level 1, which has no single operation for it. The configuration is deleted first, so
-/// that a rejection leaves everything in place.
-async fn delete_in_parts(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
-    app.read_barrier(caller.deadline).await?;
-    let known = app.node.read(|store| queue::read(store.view(), name));
-    let Some(known) = known else { return Err(rejection_error(&Rejection::NotFound)) };
-    if known.configured {
-        app.run_recipe(caller.clone(), Operation::Configure(name.into(), None)).await?;
-    }
-    purge_in_batches(app, &caller, 1, name, true).await
 }
 
 /// Removes all messages sent before now. Messages in flight are included only with `in_flight`. Returns their number.
@@ -193,23 +169,12 @@ pub async fn purge(
     in_flight: bool,
 ) -> Result<AppReply<u64>, ApiError> {
     app.read_barrier(caller.deadline).await?;
-    purge_in_batches(app, &caller, 0, name, in_flight).await
-}
-
-/// Purges one batch per log entry. The first entry uses part number `first` of the client's idempotency key.
-async fn purge_in_batches(
-    app: &App,
-    caller: &Caller,
-    first: u64,
-    name: &str,
-    in_flight: bool,
-) -> Result<AppReply<u64>, ApiError> {
     let until = app.revision();
     let mut all = AppReply { revision: until, replayed: false, outcome: 0 };
 
-    for part in first.. {
+    for part in 0.. {
         let purge = Operation::Purge { queue: name.into(), until, in_flight };
-        let done = moved(app.run_part(caller, part, purge).await?)?;
+        let done = moved(app.run_part(&caller, part, purge).await?)?;
         let (count, more) = done.outcome;
         all.outcome += count;
         all.revision = done.revision;
@@ -231,7 +196,6 @@ pub async fn expedite(
     name: &str,
     id: Option<MessageId>,
 ) -> Result<AppReply<u64>, ApiError> {
-    app.require_rule(FeatureLevel::expedites_messages, caller.deadline).await?;
     app.read_barrier(caller.deadline).await?;
 
     let mut first = MessageId { revision: Revision(0), number: 0 };

@@ -13,7 +13,7 @@ use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Revision, Selection, SessionId, View};
 
 use super::generation::read_batches;
-use super::receive::{check_owner_supported, requeue_uncounted, undo_receive, with_this_node};
+use super::receive::{requeue_uncounted, undo_receive, with_this_node};
 use super::{QueueReceived, watch_stable};
 use crate::claim::WaitPosition;
 use crate::error::claim::Blocker;
@@ -67,7 +67,6 @@ pub async fn consume(
     request: ConsumeRequest,
 ) -> Result<AppReply<HoldStream<QueueConsumer>>, ApiError> {
     let ConsumeRequest { queue, terms, open, wait, owner } = request;
-    check_owner_supported(app, &caller, owner.as_deref()).await?;
     let terms = with_this_node(app, terms);
 
     let alone = caller.unconditional();

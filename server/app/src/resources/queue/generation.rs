@@ -12,7 +12,7 @@ use coracle_recipes::queue::{
     self, BarrierMessageRole, Delivered, Delivery, Generation, GenerationInfo, MessageHandle, MessageId,
     Rejection,
 };
-use coracle_store::{HistoryError, InjectedBug, Revision, Store, View};
+use coracle_store::{HistoryError, InjectedBug, Revision, View};
 use tokio::time::Instant;
 
 use super::item::has_delivery_mode;
@@ -131,10 +131,7 @@ pub(super) async fn read_batches(
             Err(_) => read_batch(app.node.pinned_reader(None), queue, info).await?,
             Ok(items) => items,
         };
-        // Below that level the queue would deliver the same incomplete batch forever.
-        if app.node.read(Store::level).delivers_whole_batches() {
-            check_whole(&items, info.generation, info.size)?;
-        }
+        check_whole(&items, info.generation, info.size)?;
         batches.insert(message.id, with_injected_bug(items));
     }
     Ok(batches)

@@ -15,7 +15,7 @@ use coracle_recipes as recipes;
 use coracle_recipes::queue::{
     self, Delivered, Delivery, Nack, Operation, Outcome, QueueReceiveOptions, Receipt, Receipts,
 };
-use coracle_store::{Attach, FeatureLevel, SessionId};
+use coracle_store::{Attach, SessionId};
 
 use super::generation::Batches;
 use crate::claim::{WaitLoop, WaitOptions};
@@ -71,7 +71,6 @@ pub async fn receive(
     request: ReceiveRequest,
 ) -> Result<Deferred<AppReply<QueueReceived>>, ApiError> {
     let ReceiveRequest { queue, mut terms, acks, mut owner } = request;
-    check_owner_supported(app, &caller, owner.as_deref()).await?;
 
     if !terms.bound
         && let Attach::Session(session) = options.attach
@@ -137,20 +136,8 @@ async fn default_owner(app: &App, caller: &Caller, session: SessionId) -> Result
 
     Ok(app.node.read(|store| {
         let name = &store.session(session)?.name;
-        (store.level().receiver_owners() && !name.is_empty()).then(|| name.clone())
+        (!name.is_empty()).then(|| name.clone())
     }))
-}
-
-/// Rejects an `owner` while some member may be unable to store it.
-pub(super) async fn check_owner_supported(
-    app: &App,
-    caller: &Caller,
-    owner: Option<&str>,
-) -> Result<(), ApiError> {
-    match owner {
-        Some(_) => app.require_rule(FeatureLevel::receiver_owners, caller.deadline).await,
-        None => Ok(()),
-    }
 }
 
 impl QueueReceived {
@@ -167,7 +154,7 @@ impl QueueReceived {
 
 /// Records in the terms that the receiver waits through this node.
 pub(super) fn with_this_node(app: &App, terms: QueueReceiveOptions) -> QueueReceiveOptions {
-    QueueReceiveOptions { node: app.tracks_claims().then(|| app.id()), ..terms }
+    QueueReceiveOptions { node: Some(app.id()), ..terms }
 }
 
 /// The operation that requeues messages without counting their delivery.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coracle_recipes::queue::{MAX_MESSAGES_PER_ENTRY, MessageId, Operation, Outcome, SkippedMessage};
-use coracle_store::{FeatureLevel, Revision};
+use coracle_store::Revision;
 use tokio::time::Instant;
 
 use crate::request::write::AppReply;
@@ -46,20 +46,15 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
         let redrive = Operation::Redrive { queue: queue.clone(), to: to.clone(), limit: slice, after };
         let done = app.run_part(&caller, part, redrive).await?;
 
-        let (count, has_more) = match done.outcome {
-            Outcome::Redriven(count, next) => {
-                after = next;
-                (count, next.is_some())
-            }
-            // The outcome at feature level 1.
-            Outcome::Moved { count, has_more } => (count, has_more),
-            other => return Err(ApiError::unexpected_outcome(&other)),
+        let Outcome::Redriven(count, next) = done.outcome else {
+            return Err(ApiError::unexpected_outcome(&done.outcome));
         };
+        after = next;
 
         all.outcome += count;
         all.revision = done.revision;
         all.replayed = all.replayed || done.replayed;
-        if !has_more || all.outcome >= most {
+        if next.is_none() || all.outcome >= most {
             break;
         }
         if let Some(rate) = rate {
@@ -73,7 +68,7 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
 /// Requeues only the dead letters with these IDs, to `to` or else to the queues that they came from.
 ///
 /// # Errors
-/// The feature level is below 7, or there are no IDs or too many.
+/// There are no IDs or too many.
 pub async fn redrive_ids(
     app: &App,
     caller: Caller,
@@ -81,8 +76,6 @@ pub async fn redrive_ids(
     to: Option<&str>,
     ids: BTreeSet<MessageId>,
 ) -> Result<AppReply<Redriven>, ApiError> {
-    app.require_rule(FeatureLevel::redrive_by_id, caller.deadline).await?;
-
     let ids = Vec::from_iter(ids);
     let mut all = AppReply { revision: Revision(0), replayed: false, outcome: Redriven::default() };
     let mut remaining = &ids[..];

@@ -3,7 +3,7 @@
 use coracle_api::Span;
 use coracle_raft::node::RenewError;
 use coracle_recipes::service::{self, Instance, InstanceRef, InstanceUpdate, Operation, Outcome, Rejection};
-use coracle_store::{Cause, Event, FeatureLevel, InjectedBug, Revision, SessionId, Store};
+use coracle_store::{Cause, Event, InjectedBug, Revision, SessionId, Store};
 use tokio::time::Instant;
 
 use super::InstanceSnapshot;
@@ -21,13 +21,9 @@ pub async fn renew(
     app: &App,
     caller: Caller,
     named: &InstanceRef,
-    mut news: InstanceUpdate,
+    news: InstanceUpdate,
 ) -> Result<AppReply<InstanceSnapshot>, ApiError> {
     let deadline = caller.deadline;
-    // A client repeats its note until a renewal succeeds, so rejecting it would let a working instance expire.
-    if news.note.is_some() && !app.has_rule(FeatureLevel::instance_health_details, deadline).await? {
-        news.note = None;
-    }
 
     // Renew the locally known session while the node catches up, unless guards have to be checked first.
     let known = app.node.read(|store| live_instance(store, named)).ok().and_then(|it| it.session());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_recipes::topic::{self, SubscriptionName};
-use coracle_store::{FeatureLevel, View};
+use coracle_store::View;
 use tokio::time::Instant;
 
 use crate::{ApiError, App, Caller};
@@ -21,9 +21,6 @@ pub(super) async fn finish(
     caller: &Caller,
     is_affected: impl Fn(View<'_>) -> bool,
 ) -> Result<(), ApiError> {
-    if !app.has_rule(FeatureLevel::forwards_subscriptions, caller.deadline).await? {
-        return Ok(());
-    }
     app.read_barrier(caller.deadline).await?;
 
     let revision = app.revision();

@@ -221,7 +221,7 @@ impl SubscriptionReceiver {
         if can_detach && self.app.is_authorized(&self.caller, &attached) {
             let owner = self.app.node.read(|store| {
                 let name = &store.session(session)?.name;
-                (store.level().follows_messages() && !name.is_empty()).then(|| name.clone())
+                (!name.is_empty()).then(|| name.clone())
             });
             return Operation::Receive(Receive { attach: Attach::None, owner, ..self.receive.clone() })
                 .into();

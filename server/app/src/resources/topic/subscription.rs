@@ -6,7 +6,7 @@ use coracle_recipes::topic::{
     self, Lag, LagCounter, Operation, Outcome, PendingLag, Receipt, SettingsChange, Settle, Start,
     Subscription, SubscriptionName,
 };
-use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, SessionId, Store, View};
+use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, SessionId, View};
 
 use super::forwarding;
 use super::messages::TopicStart;
@@ -151,37 +151,16 @@ pub async fn subscribe(
         super::filter::check_backlog(app, &caller, &name, filter).await?;
     }
 
-    let operation = subscribe_operation(app, &caller, name.clone(), change, start).await?;
-    let done = app.run_recipe(caller, operation).await?;
+    if change.resets_filter.or(change.resets_dead_letter).is_some() {
+        app.require_rule(FeatureLevel::changes_single_settings, caller.deadline).await?;
+    }
+
+    let done = app.run_recipe(caller, Operation::Declare { name: name.clone(), change, start }).await?;
     let Outcome::Subscribed { is_new, .. } = done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
     let subscription = read_after(app, &name, done.revision).await?;
     Ok(done.map(|_| Subscribed { is_new, subscription }))
-}
-
-/// Returns the operation that applies a change. Below feature level 11, the state machine takes only whole settings.
-async fn subscribe_operation(
-    app: &App,
-    caller: &Caller,
-    name: SubscriptionName,
-    change: SettingsChange,
-    start: Start,
-) -> Result<Operation, ApiError> {
-    if change.forward_to.as_ref().is_some_and(|queue| !queue.is_empty()) {
-        app.require_rule(FeatureLevel::forwards_subscriptions, caller.deadline).await?;
-    }
-    if change.resets_filter.or(change.resets_dead_letter).is_some() {
-        app.require_rule(FeatureLevel::changes_single_settings, caller.deadline).await?;
-    }
-    // This also brings the node up to date if the level is lower.
-    if app.has_rule(FeatureLevel::forwards_subscriptions, caller.deadline).await? {
-        return Ok(Operation::Declare { name, change, start });
-    }
-
-    let stored = app.node.read(|store| topic::subscription(store.view(), &name));
-    let settings = change.apply_to(stored.map_or_default(|it| it.settings));
-    Ok(Operation::Subscribe { name, settings, start })
 }
 
 /// Deletes a subscription.
@@ -277,8 +256,7 @@ async fn start(
     }
     app.read_barrier(caller.deadline).await?;
     let place = begin.position_before(app, &name.subject).await;
-    let decided = begin == TopicStart::Last && app.node.read(Store::level).start_at_last();
-    Ok(if decided { Start::Last(place) } else { Start::After(place) })
+    Ok(if begin == TopicStart::Last { Start::Last(place) } else { Start::After(place) })
 }
 
 /// Reads the subscription after this node has applied `revision`.

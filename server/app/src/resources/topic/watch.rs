@@ -5,7 +5,7 @@
 //! backlog, its client is too slow, and the stream ends.
 
 use coracle_recipes::topic::{self, MessagePosition, ScanLimits, TopicScan};
-use coracle_store::{Revision, Store};
+use coracle_store::Revision;
 
 use super::messages::{SCAN_LIMIT, TopicStart, position};
 use crate::request::read::Freshness;
@@ -49,7 +49,7 @@ pub async fn watch_messages(
 
     let (last_loss_seen, bounds, revision) = app.node.read(|store| {
         let view = store.view();
-        (newest_loss_number(store), topic::bounds(view, &subject), view.revision())
+        (topic::latest_loss_number(view), topic::bounds(view, &subject), view.revision())
     });
     // A topic with `max_per_key` is a table of current values, so by default it is read from the start.
     let is_table = bounds.is_some_and(|bounds| bounds.max_per_key.is_some());
@@ -70,12 +70,6 @@ pub async fn watch_messages(
         backlog: false,
     };
     Ok((revision, WatchStream::new(app, messages, watch, slot, freshness)))
-}
-
-/// The number of the newest loss. Feature level 1 does not number losses, so there it is 0 and the stream checks on
-/// every read.
-fn newest_loss_number(store: &Store) -> u64 {
-    if store.level().numbers_losses() { topic::latest_loss_number(store.view()) } else { 0 }
 }
 
 impl WatchSource for TopicSource {
@@ -99,7 +93,12 @@ impl WatchSource for TopicSource {
             let lost =
                 is_new.then(|| topic::find_gap(view, subject, None, at, self.last_loss_number)).flatten();
             let lost = lost.filter(|(_, to)| self.last_loss_number > 0 || *to > self.reported_loss);
-            (newest_loss_number(store), lost, topic::read_after(view, subject, at, reach), view.revision())
+            (
+                topic::latest_loss_number(view),
+                lost,
+                topic::read_after(view, subject, at, reach),
+                view.revision(),
+            )
         });
 
         let bytes = ahead.found.iter().map(|found| found.message.bytes()).sum();

@@ -8,8 +8,7 @@ use crate::{ApiError, App, Caller};
 
 /// One stream's registration with a session. Dropping it removes the registration.
 pub(super) struct SessionKeeper {
-    /// `None` while the feature level does not distinguish streams.
-    requester: Option<Requester>,
+    requester: Requester,
     session: SessionId,
     on_drop: UndoGuard,
 }
@@ -22,22 +21,17 @@ impl SessionKeeper {
         session: SessionId,
         closes: bool,
     ) -> Result<Self, ApiError> {
-        let requester = app.new_requester(caller).await?;
+        let requester = caller.new_requester();
         let mut keeping = Self { requester, session, on_drop: UndoGuard::new(app, caller.clone(), None) };
         keeping.set_on_drop(ClaimStep::Abandon, closes);
-        if let Some(requester) = requester {
-            // If the session has ended, the stream reports that.
-            app.join_claim(caller, requester, vec![ClaimedResource::session(session)]).await?;
-        }
+        // If the session has ended, the stream reports that.
+        app.join_claim(caller, requester, vec![ClaimedResource::session(session)]).await?;
         Ok(keeping)
     }
 
     /// Sets what happens when the stream is dropped.
     pub fn set_on_drop(&mut self, step: ClaimStep, closes: bool) {
-        let session = self.session;
-        self.on_drop.arm(match self.requester {
-            Some(requester) => Some(Undo::ReleaseSession { step, requester, session, closes }),
-            None => closes.then_some(Undo::Close(session)),
-        });
+        let Self { requester, session, .. } = *self;
+        self.on_drop.arm(Some(Undo::ReleaseSession { step, requester, session, closes }));
     }
 }

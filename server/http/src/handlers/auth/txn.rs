@@ -143,14 +143,7 @@ fn about(section: &str, name: &str, error: impl Into<HttpError>) -> HttpError {
 /// entry is rejected if any object changes first.
 async fn plan(call: &Context, wanted: &[(Box<str>, Wanted)]) -> HandlerResult<Vec<AuthChange>> {
     call.await_freshness(&Selection::All, Freshness::default()).await?;
-    admin::read_policy(&call.state, |view, _| {
-        let mut changes: Vec<_> =
-            wanted.iter().map(|(name, it)| it.change(view, name)).collect::<Result<_, _>>()?;
-        if !view.level().auth_preconditions() {
-            changes.retain(|change| !matches!(change, AuthChange::Require { .. }));
-        }
-        Ok(changes)
-    })
+    admin::read_policy(&call.state, |view, _| wanted.iter().map(|(name, it)| it.change(view, name)).collect())
 }
 
 impl Wanted {

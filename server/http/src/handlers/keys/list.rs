@@ -239,7 +239,7 @@ async fn delete(
         call.require(|| verb.on(keys.names())).await?;
     }
 
-    params.comment.add_to(&mut caller, &call).await?;
+    params.comment.add_to(&mut caller);
     let audit = call.start_audit(Audit::InFile, || "delete a range of keys".to_owned());
     let done = app::delete_range(&call.state, caller, keys).await;
     if let Some(audit) = audit {

@@ -115,7 +115,7 @@ async fn put(
     let NewLifetime { session: lifetime, deadline } = lifetime;
     let private = lifetime.private;
     let prepared = holds::prepare(&call, lifetime.hold)?;
-    comment.add_to(&mut caller, &call).await?;
+    comment.add_to(&mut caller);
 
     let attach = if keep_session || keep_expiry { Attach::Keep } else { lifetime.attach };
     let return_previous = returns == Some("previous");
@@ -159,7 +159,7 @@ pub(super) async fn delete(
     if return_previous || precondition != Precondition::None {
         call.require(|| Verb::Read.on(NameSet::One(key.clone()))).await?;
     }
-    params.comment.add_to(&mut caller, &call).await?;
+    params.comment.add_to(&mut caller);
     // The checks may have loaded a newer policy, which decides what the response must hide.
     caller.write_only_rights = call.plain_caller().write_only_rights;
     let delete = Delete { key: key.clone(), precondition, return_previous };
@@ -195,7 +195,7 @@ async fn append(
     let directory = Key::new(ResourceType::KV, directory);
     let NewLifetime { session: Lifetime { attach, private, hold }, deadline } = params.lifetime;
     let prepared = holds::prepare(&call, hold)?;
-    params.comment.add_to(&mut caller, &call).await?;
+    params.comment.add_to(&mut caller);
     let append = Append { directory, value, content_type, attach, deadline };
     let done = app::append(&call.state, caller, append).await?;
 

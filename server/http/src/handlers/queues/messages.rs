@@ -46,7 +46,6 @@ pub fn routes() -> Routes {
                  After a cancellation, the next send with the ID is a new message. To delete all messages, use `purge`.",
             )
             .operation_id("queues.messages.cancel")
-            .needs(FeatureLevel::replaces_messages)
             .problems(&[ErrorCode::QueueKindMismatch]),
     ]
 }
@@ -253,7 +252,7 @@ async fn cancel(
 
     let mut body = api::DeleteResult::default();
     body.deleted = done.outcome.removed;
-    body.remaining = done.outcome.remaining;
+    body.remaining = Some(done.outcome.remaining);
     body.revision = done.revision.0;
     Ok(Reply::written(&done, &body))
 }

@@ -3,7 +3,6 @@
 use coracle_api::ErrorCode::InstanceNotFound;
 use coracle_app::resources::service as app;
 use coracle_recipes::service::{Maintenance, OverrideChange, SCALE};
-use coracle_store::FeatureLevel;
 
 use super::{InstancePath, body, parse};
 use crate::handlers::prelude::*;
@@ -30,9 +29,7 @@ pub fn routes() -> Routes {
             .summary("Restore the weight that an instance reports.")
             .operation_id("services.instances.reset_weight"),
     ];
-    let complete = |endpoint: Box<Endpoint>| {
-        endpoint.needs(FeatureLevel::overrides_instances).audited(Audit::InFile).problems(&[InstanceNotFound])
-    };
+    let complete = |endpoint: Box<Endpoint>| endpoint.audited(Audit::InFile).problems(&[InstanceNotFound]);
     endpoints.into_iter().map(complete).collect()
 }
 

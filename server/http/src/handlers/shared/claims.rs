@@ -153,7 +153,7 @@ pub async fn make_claim<C: ClaimResponse>(
 ) -> ApiResult<ClaimBody<C::Granted, C::Queued>> {
     let ClaimOptions { wait_options, hold, name } = options;
     let caller = name.add_to(caller);
-    let name = name.recorded(&call);
+    let name = name.recorded();
     let prepared = holds::prepare(&call, hold)?;
     let app = call.state.app.clone();
 

@@ -182,7 +182,7 @@ impl FromParams for DeletePrefix {
 impl Endpoint {
     /// Marks the endpoint that deletes a recipe's objects by [`DeletePrefix`], and sets its `operationId`.
     pub fn deleting_by_prefix(self: Box<Self>, id: &'static str) -> Box<Self> {
-        let endpoint = self.audited(Audit::InFile).needs(FeatureLevel::delete_by_prefix);
+        let endpoint = self.audited(Audit::InFile);
         endpoint.operation_id(id).example_query("prefix=app/")
     }
 }

@@ -3,15 +3,13 @@
 use crate::support::server::{start, start_in_real_time};
 
 #[tokio::test]
-async fn enclosing_sessions_count_from_feature_level_8() {
-    for (hold_level, status) in [(false, 409), (true, 202)] {
-        let server = start_in_real_time(|config| config.hold_level = hold_level).await;
-        let outer = server.session().await;
-        let inner = server.session().await;
-        server.expect(200, "POST", &format!("/v1/locks/a/acquire?session={outer}"), "").await;
-        let path = format!("/v1/locks/a/acquire?session={inner}&within={outer}&wait=1ms&keep=true");
-        server.expect(status, "POST", &path, "").await;
-    }
+async fn a_wait_for_an_enclosing_session_is_a_deadlock() {
+    let server = start_in_real_time(|_| {}).await;
+    let outer = server.session().await;
+    let inner = server.session().await;
+    server.expect(200, "POST", &format!("/v1/locks/a/acquire?session={outer}"), "").await;
+    let path = format!("/v1/locks/a/acquire?session={inner}&within={outer}&wait=1ms&keep=true");
+    server.expect(409, "POST", &path, "").await;
 }
 
 #[tokio::test]

@@ -85,27 +85,6 @@ async fn instance_addresses_must_be_connectable() {
 }
 
 #[tokio::test]
-async fn a_low_feature_level_ignores_notes_and_rejects_unverified_instances() {
-    let server = start(|config| config.hold_level = true).await;
-    let path = "/v1/services/web/instances/a";
-    server.expect(201, "PUT", path, r#"{"address":"h","unverified":false}"#).await;
-    server.expect(501, "PUT", path, r#"{"address":"h","unverified":true}"#).await;
-    // A client repeats its note until it is accepted, so a rejection would let the instance expire.
-    server.expect(200, "PUT", path, r#"{"address":"h","note":"slow"}"#).await;
-    server.expect(200, "POST", &format!("{path}/renew?status=warning&note=slow"), "").await;
-    let instance = server.expect(200, "GET", path, "").await;
-    let instance = String::from_utf8_lossy(&instance.body);
-    assert!(instance.contains(r#""status":"warning""#), "{instance}");
-    assert!(!instance.contains("slow"), "{instance}");
-}
-
-#[tokio::test]
-async fn a_low_feature_level_rejects_a_strategy() {
-    let server = start(|config| config.hold_level = true).await;
-    server.expect(501, "PUT", "/v1/services/web", r#"{"strategy":"weighted"}"#).await;
-}
-
-#[tokio::test]
 async fn a_pick_follows_the_services_strategy_unless_it_names_one() {
     let server = start(|_| {}).await;
     for (id, weight) in [("main", 99), ("canary", 1)] {

@@ -8,15 +8,14 @@ use std::time::Duration;
 use coracle_recipes::queue::{
     Config, Message, MessageId, Nack, Overflow, QueueReceiveOptions, Receipt, Ticket,
 };
-use coracle_store::{FeatureLevel, Millis, Revision, SessionId, Timestamp, Value};
+use coracle_store::{Millis, Revision, SessionId, Timestamp, Value};
 
 #[derive(Clone, Default)]
 pub struct Model {
     pub config: Config,
-    /// The log time of the entry being applied. `revision` and `level` also refer to that entry.
+    /// The log time of the entry being applied. `revision` also refers to that entry.
     pub now: Timestamp,
     pub revision: Revision,
-    pub level: FeatureLevel,
     pub messages: BTreeMap<MessageId, QueueModelMessage>,
     /// The body and the delivery count of each dead letter.
     pub dead: BTreeMap<MessageId, (Value, u32)>,
@@ -153,8 +152,7 @@ impl Model {
         if self.config.single_active && self.consumer.is_none() {
             self.consumer = self.line.values().next().and_then(|first| first.session);
         }
-        let collect_by =
-            self.now.after(Millis(if self.level < FeatureLevel::CLAIM_TRACKING { 15_000 } else { 1_000 }));
+        let collect_by = self.now.after(Millis(1_000));
         for (ticket, receiver) in self.line.clone() {
             for _ in 0..receiver.terms.max {
                 let Some(id) = self.take(receiver) else { break };
@@ -213,7 +211,7 @@ impl Model {
             let group = self.messages.get(other).and_then(|other| other.sent.group.as_ref());
             *other == id || (group.is_some() && group == message.sent.group.as_ref())
         };
-        if !self.level.isolates_suspects() || !is_last || self.suspects.iter().any(is_related) {
+        if !is_last || self.suspects.iter().any(is_related) {
             return;
         }
         let not_before = if let State::BackingOff(until) = message.state { until } else { self.now };
@@ -278,9 +276,7 @@ impl Model {
         let Some(next) = self.line.values().find(|it| it.session != Some(session)) else { return };
         self.consumer = next.session;
         self.give_back(self.held_by(session), true);
-        if self.level >= FeatureLevel::UNIQUE_TOKENS {
-            self.recall(session);
-        }
+        self.recall(session);
     }
 
     /// Runs the due timers in order.

@@ -83,7 +83,6 @@ impl<'a> Replay<'a> {
         let model = &mut self.model;
         model.now = entry.time;
         model.revision = entry.revision;
-        model.level = entry.level;
         if let Some((operation, outcome)) = on_queue(entry, NAME) {
             self.operate(operation, outcome)?;
         } else if advances(entry) {

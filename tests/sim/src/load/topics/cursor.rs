@@ -2,7 +2,7 @@
 //! (P2).
 
 use coracle_recipes::topic::{Nack, Operation, Outcome, Receipt, Receive, Received, Settle, is_pattern};
-use coracle_store::{FeatureLevel, SessionId, Timestamp};
+use coracle_store::{SessionId, Timestamp};
 
 use super::NAME;
 use super::model::{Model, Published, on_topics};
@@ -113,10 +113,7 @@ impl Cursor<'_> {
         }
 
         for (id, was_closed) in ended(entry) {
-            let how = Nack {
-                uncounted: was_closed && entry.level >= FeatureLevel::UNIQUE_TOKENS,
-                ..Nack::default()
-            };
+            let how = Nack { uncounted: was_closed, ..Nack::default() };
             let held = self
                 .letters
                 .iter_mut()
@@ -169,9 +166,7 @@ impl Cursor<'_> {
         for it in self.letters.iter_mut().take_while(|it| it.message.revision <= entry.revision) {
             let body = &it.message.body;
             if !it.message.is_kept_at(entry.revision) {
-                // Feature level 1 reports a loss by position only, which misses some losses.
-                it.is_excused |= gap.is_some_and(|gap| it.message.is_in(subject, gap))
-                    || entry.level < FeatureLevel::UNIQUE_TOKENS;
+                it.is_excused |= gap.is_some_and(|gap| it.message.is_in(subject, gap));
                 ensure!(
                     it.is_excused || it.state != State::Due || room == 0,
                     "P2",

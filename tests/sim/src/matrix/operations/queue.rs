@@ -145,8 +145,7 @@ pub async fn cancel(scene: &Scene) {
 
     let request = async |app, caller| {
         let canceled = app::cancel(&app, caller, QUEUE, DEDUP_ID).await?.outcome;
-        // A response without `remaining` leaves its caller to conclude that nothing remains.
-        Ok((canceled.removed, canceled.remaining.unwrap_or(0)))
+        Ok((canceled.removed, canceled.remaining))
     };
     if let Some((removed, remaining)) = scene.request("cancel", request).await {
         scene.ledger().book(QUEUE).record_cancellation(open, removed, remaining);

@@ -36,9 +36,6 @@ pub async fn run(connection: &Connection, args: QueueCancelArgs) -> Result<(), F
         Some(count @ 1..) => {
             report!("coracle: a message with this ID may still run remaining={count} dedup_id={dedup_id:?}");
         }
-        None if ensure => report!(
-            "coracle: cannot tell whether a message with this ID may still run, which needs feature level 11 dedup_id={dedup_id:?}"
-        ),
         _ if done.deleted == 0 && !ensure => {
             report!("coracle: no waiting message has this ID dedup_id={dedup_id:?}");
         }

@@ -88,9 +88,6 @@ fn a_learner_does_not_replace_a_voter() {
 fn a_voter_that_responds_is_not_necessarily_healthy() {
     let stopping = |report: &mut HealthReport| report.problem = Some("is shutting down".to_owned());
     Cluster::of(3).with_report(3, stopping).assert(0, &[("member_unhealthy", Critical, "n3")]);
-    Cluster::of(3)
-        .with_health(3, MemberHealth::OlderVersion)
-        .assert(0, &[("member_unhealthy", Warning, "n3")]);
     let lagging = |lag| Cluster::of(3).with_report(1, |report| report.lags = vec![(3, lag)]);
     lagging(MAX_LAG_ENTRIES).assert(1, &[]);
     lagging(MAX_LAG_ENTRIES + 1).assert(0, &[("member_lagging", Critical, "n3")]);

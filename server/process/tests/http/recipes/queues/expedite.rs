@@ -55,10 +55,3 @@ async fn all_messages_are_expedited_in_several_entries() {
     assert_eq!(post(&server, "q/expedite?idempotency_key=once").await, done);
     assert_eq!(get(&server, "q").await["delayed"], 1);
 }
-
-#[tokio::test]
-async fn a_low_feature_level_rejects_expediting_and_a_ttl() {
-    let server = start(|config| config.hold_level = true).await;
-    server.expect(501, "POST", "/v1/queues/q/expedite", "").await;
-    server.expect(501, "PUT", "/v1/queues/q", r#"{"kind":"barrier","ttl":"1h"}"#).await;
-}

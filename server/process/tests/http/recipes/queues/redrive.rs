@@ -54,19 +54,3 @@ async fn large_dead_letters_move_in_several_entries() {
     assert_eq!(done["skipped"], json!([{ "id": "0-0", "reason": "not_found" }]));
     assert_eq!(get(&server, "q").await["ready"], 5);
 }
-
-#[tokio::test]
-async fn a_low_feature_level_rejects_ids_and_owners() {
-    let server = start(|config| config.hold_level = true).await;
-    let ids = dead_letters(&server, &["first", "second"]).await;
-    send(&server, "", "ready").await;
-    let before = server.state().0;
-    for path in [&format!("redrive?id={}", ids[0]), "receive?owner=ann", "receive?owner=ann&hold=true"] {
-        assert_eq!(
-            server.expect(501, "POST", &format!("/v1/queues/q/{path}"), "").await.code(),
-            "not_implemented"
-        );
-    }
-    assert_eq!(server.state().0, before);
-    assert_eq!(get(&server, "q").await.get("totals"), None);
-}
