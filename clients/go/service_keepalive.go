@@ -36,6 +36,7 @@ func (r *Registration) run(values context.Context, registered *outcome) {
 		return
 	}
 	request := r.service.write("DELETE", "/instances/{id}", r.id).Param("generation", r.generation.Load())
+	request.Param("keep_overrides", true)
 	if _, err = decoded[struct{}](c.transport.send(c.cleanup, request)); isAny(err, ErrInstanceNotFound, ErrInstanceReplaced) {
 		err = nil
 	} else if err != nil {

@@ -175,7 +175,7 @@ func (r *Registration) change(name string, value any, remember func()) {
 }
 
 // Deregister removes the instance, and then waits a second ([Linger]) for callers to learn of it. Close the port after
-// it returns. A successor with the same ID is not affected.
+// it returns. A successor with the same ID is not affected, and keeps an operator's overrides.
 func (r *Registration) Deregister(ctx context.Context) error {
 	r.stop()
 	if err := r.removed.wait(ctx, "deregistering "+r.label()); err != nil {

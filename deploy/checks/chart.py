@@ -17,7 +17,7 @@ ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "deploy/helm"
 NAME_LABEL = "app.kubernetes.io/name"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-# These values enable every object, and are valid since 0.1.4.
+# These values enable every object.
 EVERYTHING: Object = {
     "image": "coracle:test",
     "tls": {"secret": "tls"},
@@ -261,7 +261,7 @@ class Values(unittest.TestCase):
 
     def test_released_installations_keep_their_servers(self) -> None:
         table = (ROOT / "tests/releases/table.txt").read_text()
-        tree = re.findall(r"(?m)^0\.1\.4 (\w+)", table)[0] + ":deploy"
+        tree = table.splitlines()[-1].split()[1] + ":deploy"
         archive = subprocess.check_output(["git", "-C", ROOT, "archive", tree])
         subprocess.run(["tar", "-xC", self.folder], input=archive, check=True)
         # With --reuse-values, the new templates get the old defaults.
@@ -271,7 +271,6 @@ class Values(unittest.TestCase):
         for values in ({"image": "a"}, EVERYTHING | {"podSpec": spec, "user": None}):
             old = Release(values, self.folder / "helm")
             for new in (Release(values), Release(values, reused)):
-                new.objects["StatefulSet/coracle"]["spec"].pop("updateStrategy", None)
                 for name, it in old.objects.items():
                     if it["kind"] not in ("Job", "CronJob", "ConfigMap", "PrometheusRule"):
                         self.assertEqual(new.objects[name], it)

@@ -21,10 +21,9 @@ INVALID = "invalid-on-purpose"
 
 
 def blocks(heading: str, language: str) -> list[str]:
-    """Return a section's code blocks in that language, from the Kubernetes page or changelog."""
-    files = [ROOT / "docs/operations/kubernetes.md", ROOT / "CHANGELOG.md"]
-    pages = "".join(it.read_text() for it in files)
-    section = pages.split(f"## {heading}\n")[1].split("\n#")[0]
+    """Return the code blocks in that language of a section of the Kubernetes page."""
+    page = (ROOT / "docs/operations/kubernetes.md").read_text()
+    section = page.split(f"## {heading}\n")[1].split("\n#")[0]
     found = [it.split("\n", 1) for it in section.split("```")[1::2]]
     return [text.rstrip() for tag, text in found if tag == language]
 
@@ -38,8 +37,8 @@ def values_of(heading: str) -> Object:
     return dict(yaml.safe_load(blocks(heading, "yaml")[0]))
 
 
-def commit_of(version: str) -> str:
-    return (ROOT / "tests/releases/table.txt").read_text().split(f"\n{version} ")[1].split()[0]
+def released_commit() -> str:
+    return (ROOT / "tests/releases/table.txt").read_text().splitlines()[-1].split()[1]
 
 
 def assert_fails(line: str, message: str) -> None:
@@ -120,9 +119,7 @@ class Installation:
         for pod in self.pods():
             if INVALID not in str(pod.spec):
                 assert pod.restarts == 0, f"{pod.name} has restarted: {pod.container['lastState']}"
-            # 0.1.3 warns about the chart's newer settings, and ignores them.
-            if "coracle:released" not in str(pod.spec):
-                assert "is not a setting" not in pod.log()
+            assert "is not a setting" not in pod.log()
 
     def lose_volumes(self, *ordinals: int) -> None:
         # The volumes are lost together, so no new pod may meet an old one that is still stopping.

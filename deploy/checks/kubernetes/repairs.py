@@ -12,8 +12,8 @@ from .installation import (
     UNCORDON,
     Installation,
     assert_fails,
-    commit_of,
     manual,
+    released_commit,
     values_of,
 )
 
@@ -172,9 +172,9 @@ def majority(site: Installation) -> None:
 
 
 def released(site: Installation) -> None:
-    site.step("upgrade from the chart of 0.1.4 and back, without a restart")
+    site.step("upgrade from the previous release's chart and back, without a restart")
     Path("old").mkdir()
-    run("git", "-C", ROOT, "archive", "-o", Path.cwd() / "old.tar", f"{commit_of('0.1.4')}:deploy")
+    run("git", "-C", ROOT, "archive", "-o", Path.cwd() / "old.tar", f"{released_commit()}:deploy")
     site.values |= {"replicas": 1, "initialMembers": 1, "podSpec": {"enableServiceLinks": False}}
     site.shell("tar -xf old.tar -C old", "helm install coracle old/helm -f values.yaml --wait")
     site.deploy()

@@ -12,7 +12,7 @@ from commands import ROOT, request, run, soon, start
 
 from .clients import clients
 from .control_plane import GATEWAY, URL
-from .installation import Installation, assert_fails, commit_of, manual, values_of
+from .installation import Installation, assert_fails, manual, released_commit, values_of
 from .repairs import account, majority, provisioning, released, single, triple
 from .stress import frozen, memory
 
@@ -142,12 +142,9 @@ def apply_manifest(site: Installation, manifest: str, image: str) -> None:
 
 
 def install_released(site: Installation) -> None:
-    """Install the last release that had no chart, as its manual described."""
-    text = run("git", "-C", ROOT, "show", f"{commit_of('0.1.3')}:deploy/kubernetes/coracle.yaml")
+    """Install the previous release's manifest."""
+    text = run("git", "-C", ROOT, "show", f"{released_commit()}:deploy/kubernetes/coracle.yaml")
     apply_manifest(site, text, "coracle:released")
-    variables = "CORACLE_INITIAL_CLUSTER- CORACLE_JOIN=http://coracle:7070"
-    site.shell(f"kubectl set env statefulset/coracle {variables}")
-    site.shell("kubectl rollout status statefulset/coracle --timeout 10m")
 
 
 def manifest(site: Installation) -> None:
@@ -156,7 +153,7 @@ def manifest(site: Installation) -> None:
         site.step("apply the new manifest twice over the released one")
         for _ in range(2):
             apply_manifest(site, Path("deploy/kubernetes/coracle.yaml").read_text(), "coracle:new")
-            assert len(site.pods()) == 9
+            assert len(site.pods()) == 6
 
 
 def adoption(site: Installation) -> None:
@@ -165,7 +162,7 @@ def adoption(site: Installation) -> None:
         site.step("move from the released manifest to the chart")
         site.shell(*manual("Move from the manifest to the chart"))
         site.settle()
-        assert len(site.pods()) == 9
+        assert len(site.pods()) == 6
         site.deploy(replicas=4)
         replace_volume(site)
 
@@ -174,14 +171,12 @@ def downgrade(site: Installation) -> None:
     install_released(site)
     site.values["env"] = {"CORACLE_HOLD_LEVEL": True}
     with clients(site):
-        site.step("upgrade 0.1.3 with the chart, and hold its feature level")
+        site.step("upgrade the previous release with the chart, and hold its feature level")
         site.shell(*manual("Move from the manifest to the chart"))
         site.settle()
         site.step("return to its image")
-        site.values |= values_of("Downgrade to 0.1.3") | {"image": "coracle:released"}
-        site.shell(*manual("Downgrade to 0.1.3"))
-        site.settle()
-        assert "0.1.3" in site.server(0).coracle("--version")
+        site.deploy(image="coracle:released", env={})
+        assert released_commit()[:7] in site.server(0).coracle("--version")
 
 
 def tls(site: Installation) -> None:

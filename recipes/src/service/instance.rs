@@ -147,6 +147,12 @@ impl Instance {
         self.weight_override.unwrap_or(self.description.weight)
     }
 
+    /// Whether an operator has disabled the instance or set its weight.
+    #[must_use]
+    pub fn has_override(&self) -> bool {
+        self.maintenance.is_some() || self.weight_override.is_some()
+    }
+
     /// Returns the effective status, which takes a lost session, draining and an operator's maintenance into account.
     #[must_use]
     pub fn status(&self) -> Status {

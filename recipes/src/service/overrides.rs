@@ -66,7 +66,7 @@ pub(super) fn change(
     update_up_since(&mut instance, txn.now());
 
     if is_kept {
-        keys.set_kept(txn, &named.id, Some(&instance).filter(|it| has_override(it)));
+        keys.set_kept(txn, &named.id, Some(&instance).filter(|it| it.has_override()));
     } else {
         keys.write(txn, &named.id, Some(&was), Some(&instance), Cause::Command);
     }
@@ -75,7 +75,7 @@ pub(super) fn change(
 
 /// Keeps the overrides of an instance that is being removed although no client has deregistered it.
 pub(super) fn keep(txn: &mut Txn<'_>, keys: &ServiceKeys, id: &str, was: &Instance) {
-    if !txn.level().keeps_overrides() || !has_override(was) || was.drain.is_some() {
+    if !txn.level().keeps_overrides() || !was.has_override() || was.drain.is_some() {
         return;
     }
 
@@ -110,10 +110,6 @@ pub(super) fn end_kept(txn: &mut Txn<'_>, keys: &ServiceKeys, named: &InstanceRe
     let kept = keys.kept(txn.view(), &named.id)?;
     keys.set_kept(txn, &named.id, None);
     Some(kept)
-}
-
-fn has_override(instance: &Instance) -> bool {
-    instance.maintenance.is_some() || instance.weight_override.is_some()
 }
 
 /// A maintenance that a renewal has set ends too, because an operator cannot tell the two apart.

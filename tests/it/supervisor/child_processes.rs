@@ -11,16 +11,12 @@ const LEAVE: &str = "(trap '' TERM; exec ./step) & until [ -s step.pid ]; do sle
 async fn a_command_that_exits_by_itself_may_leave_processes() {
     let fixture = Scene::new().await;
     fixture.script("leave", LEAVE);
-    fixture.run("coracle queue send q x").await;
-    let mut steps = Vec::new();
-    for verb in ["queue work q --once", "service register web --port 80"] {
-        let (mut supervisor, step) = fixture.start_job(&format!("coracle {verb} -- ./leave 'exit 7'")).await;
-        assert_eq!(supervisor.code().await, Some(7), "{verb}");
-        steps.push(step);
-    }
+    let (mut supervisor, left) =
+        fixture.start_job("coracle service register web --port 80 -- ./leave 'exit 7'").await;
+    assert_eq!(supervisor.code().await, Some(7));
     let (_watch, step) = fixture.start_job("coracle service watch web --no-retry -- ./leave false").await;
     fixture.has("said", "the command failed").await;
-    assert!(!steps.into_iter().chain([step]).any(is_gone));
+    assert!(![left, step].into_iter().any(is_gone));
 }
 
 #[tokio::test]
@@ -33,6 +29,20 @@ async fn a_claim_lasts_until_the_background_processes_have_exited() {
 
     fixture.run("touch go").await;
     assert_eq!(lock.code().await, Some(7));
+    assert!(is_gone(step));
+}
+
+#[tokio::test]
+async fn a_job_is_acknowledged_only_after_its_background_processes_have_exited() {
+    let fixture = Scene::new().await;
+    fixture.script("leave", LEAVE);
+    fixture.run("coracle queue send q x").await;
+    let (mut worker, step) = fixture.start_job("coracle queue work q --once -- ./leave true").await;
+    fixture.has("said", "waiting for its background processes").await;
+    fixture.run(r#"coracle -o json queue show q | grep -E '"in_flight": ?1'"#).await;
+
+    fixture.run("touch go").await;
+    assert_eq!(worker.code().await, Some(0));
     assert!(is_gone(step));
 }
 

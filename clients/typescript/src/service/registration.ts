@@ -355,7 +355,8 @@ export class Registration implements AsyncDisposable {
       await this.#registering;
       if (this.#generation === undefined) return;
       try {
-        await this.#core.cleanUp({ method: 'DELETE', target: `${this.#path}?generation=${this.#generation}` });
+        const query = { generation: this.#generation, keep_overrides: true };
+        await this.#core.cleanUp({ method: 'DELETE', target: withQuery(this.#path, query) });
       } catch (error) {
         if (!isProblem(error, ...INSTANCE_GONE)) throw error;
       }

@@ -150,6 +150,20 @@ pub async fn deregister(
         .map(|gone| gone.is_some().into()))
 }
 
+/// Whether an operator has overridden an instance, which may already have been removed.
+///
+/// # Errors
+/// The leader cannot be reached in time.
+pub async fn has_override(app: &App, caller: &Caller, named: &InstanceRef) -> Result<bool, ApiError> {
+    app.read_barrier(caller.deadline).await?;
+    Ok(app.node.read(|store| {
+        let is_kept =
+            || service::kept_overrides(store.view(), &named.service).any(|it| *it.id() == *named.id);
+        service::instance(store.view(), &named.service, &named.id)
+            .map_or_else(is_kept, |it| it.has_override())
+    }))
+}
+
 /// Deregisters an instance whose process has failed.
 ///
 /// # Errors

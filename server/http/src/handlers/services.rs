@@ -193,8 +193,11 @@ params! { struct DeregisterParams {
     /// The session whose `claim` is ended.
     session: Option<SessionId> = param().requires("claim=7c1e"),
     claim: ClaimName,
-    /// The instance's process has failed. If it was the last instance, the service stays listed as a problem.
+    /// The instance's process has failed. An operator's overrides apply to its next registration. If it was the last
+    /// instance, the service stays listed as a problem.
     failed: bool,
+    /// Acts as `failed` if the instance has overrides. It is for clients that cannot tell why their process ends.
+    keep_overrides: bool,
 }}
 
 async fn deregister(
@@ -209,11 +212,18 @@ async fn deregister(
         return Err(bad_query("session", "requires claim"));
     }
 
-    let done = match (params.failed, session) {
-        (true, Some(_)) => return Err(bad_query("failed", "cannot be combined with session")),
-        (true, None) => app::deregister_failed(&call.state, caller, named).await?,
-        (false, _) => app::deregister(&call.state, caller, named, session).await?,
-    };
+    for (name, is_set) in [("failed", params.failed), ("keep_overrides", params.keep_overrides)] {
+        if is_set && session.is_some() {
+            return Err(bad_query(name, "cannot be combined with session"));
+        }
+    }
+
+    let done =
+        if params.failed || params.keep_overrides && app::has_override(&call.state, &caller, &named).await? {
+            app::deregister_failed(&call.state, caller, named).await?
+        } else {
+            app::deregister(&call.state, caller, named, session).await?
+        };
     Ok(Reply::deleted(&done))
 }
 

@@ -1,4 +1,4 @@
-//! Generates the reference pages for configuration, etcd's flags, limits and HTTP permissions.
+//! Generates the reference pages for configuration, etcd's flags and limits.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -120,27 +120,4 @@ async fn the_limits_page_matches_the_endpoint() {
         writeln!(text, "| `{name}` | {default} | {meaning} | {} |", flag.unwrap_or_default()).unwrap();
     }
     assert_section("limits.md", "limits", &text);
-}
-
-#[test]
-fn the_permissions_page_matches_the_routes() {
-    let document = document();
-    let mut routes = BTreeMap::new();
-    for (path, methods) in document["paths"].as_object().unwrap() {
-        for (method, operation) in methods.as_object().unwrap() {
-            routes.insert((path, method.to_uppercase()), operation);
-        }
-    }
-    let mut text = String::new();
-    for tag in document["tags"].as_array().unwrap() {
-        writeln!(text, "\n### {}\n\n| Request | Permission |\n|---|---|", tag["name"].as_str().unwrap())
-            .unwrap();
-        for ((path, method), operation) in routes.iter().filter(|(_, it)| it["tags"][0] == tag["name"]) {
-            let permission = operation["x-right"].as_str().unwrap();
-            let is_one_rule = permission.split(' ').count() == 2 && !permission.starts_with("the ");
-            let permission = if is_one_rule { format!("`{permission}`") } else { inline(permission) };
-            writeln!(text, "| `{method} {path}` | {permission} |").unwrap();
-        }
-    }
-    assert_section("permissions.md", "http", &text);
 }

@@ -21,7 +21,7 @@ const PURGE_EXAMPLES: &str = "Examples:
   coracle kv versioning purge --prefix config/old/
 
 To remove a secret, overwrite or delete its key first, and run `coracle compact --keep 0` after the purge. \
-Until then, the old value stays in the history and in new backups. Earlier backups keep it.";
+Until the compaction, the old value stays in the history. Backups from before the purge keep it.";
 
 #[derive(Debug, Subcommand)]
 pub enum VersioningCommand {

@@ -109,7 +109,7 @@ pub enum QueueCommand {
         #[arg(long = "id", value_name = "ID")]
         ids: Vec<String>,
     },
-    /// End the delay or retry backoff of a message, or of all, so that it runs now
+    /// End the delay or retry backoff of one message or of all messages, so that they can run now
     #[command(
         visible_alias = "run-now",
         after_help = "Examples:\n  coracle queue expedite mail 812-0\n  coracle queue expedite mail --all"
@@ -231,7 +231,8 @@ pub struct QueueSendArgs {
     /// Time after which the message is no longer delivered
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
-    /// Deduplication ID; sends with the same ID count as one message for as long as the queue's `dedup` says
+    /// Deduplication ID. Sends with the same ID count as one message, by default for 5 minutes; see the queue's
+    /// `dedup` and `dedup_window`
     #[arg(long, value_name = "ID")]
     dedup_id: Option<String>,
     /// Replace the messages with the same --dedup-id that wait for delivery or for a retry
@@ -240,7 +241,8 @@ pub struct QueueSendArgs {
     /// Item ID in a barrier queue; each ID counts once per generation
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// The only generation of a barrier queue that the item may enter, which makes an item with --id safe to resend
+    /// Generation of a barrier queue that the item belongs to. The item never enters another generation, so with
+    /// --id it is safe to resend
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     generation: Option<u64>,
     /// How long to wait until the barrier queue releases this item's generation

@@ -27,10 +27,10 @@ const RUN_EXAMPLES: &str = "Examples:
 Start this on several machines. One of them runs the command for each due time, and another runs it again if that \
 one dies. With --cron, --every or --at, it first creates or replaces the schedule, as `schedule set` does.
 
-Unlike cron, it tries a failing command up to five times, and starts a run however late. --max-attempts and \
+Unlike cron, a schedule tries a failing command up to five times, and starts a run no matter how late it is. --max-attempts and \
 --starting-deadline change that.
 
-It is a `queue work` on the schedule's queue, with the same exit codes, retries, signals and variables. The \
+`schedule run` works like `queue work` on the schedule's queue, with the same exit codes, retries, signals and variables. The \
 command also gets CORACLE_SCHEDULE, CORACLE_SCHEDULE_TIME (the due time) and CORACLE_SCHEDULE_RUN (an ID that is \
 the same in every attempt).
 

@@ -178,7 +178,8 @@ pub struct ServiceRegisterArgs {
 pub struct PickArgs {
     /// Name of the service
     pub name: String,
-    /// Load balancing strategy [default: the service's, or else `round_robin`]
+    /// Load balancing strategy [default: the service's strategy; without one, `weighted` if the weights
+    /// differ, and otherwise `round_robin`]
     #[arg(long, value_enum)]
     pub strategy: Option<PickStrategyArg>,
     /// Key for --strategy sticky; the same key picks the same instance

@@ -96,7 +96,8 @@ struct NewClusterArgs {
     /// Time of the restore, as `date +%s` prints it; must be the same on all initial members [default: now]
     #[arg(long, value_name = "SECONDS")]
     epoch: Option<u64>,
-    /// Counter to advance, and by how much; use more than the old cluster can have issued since. Can be repeated
+    /// Counter to advance, and by how much, so that it issues no ID twice. Use more IDs than the old cluster can
+    /// have issued since this data was saved. Can be repeated
     #[arg(long, value_name = "NAME=COUNT", value_parser = parse_counter_advance)]
     advance_counter: Vec<(String, i64)>,
     /// Make a copy that never stops a member of the old cluster

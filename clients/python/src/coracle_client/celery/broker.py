@@ -92,7 +92,7 @@ class Broker:
         """The `ttl` starts when the message is due."""
         send = partial(self._configure_and_send, queue, place=place, ttl=ttl)
         if place.is_task:
-            send = partial(send_task, send, delay=place.delay, chunks=self.store.chunks)
+            send = partial(send_task, send, chunks=self.store.chunks)
         self._write(partial(send, value), value, place)
 
     def _write(self, write: Callable[[], object], value: Value, place: Placement) -> None:

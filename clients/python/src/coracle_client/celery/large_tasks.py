@@ -1,6 +1,7 @@
 """Keeps a worker's oversized task, such as the callback of a large chord, in chunks.
 
-The queue has only the reference to the chunks.
+The queue has only the reference to the chunks. They never expire, because the task may wait for any
+time. An ack deletes them.
 """
 
 from collections.abc import Callable
@@ -12,11 +13,9 @@ from .chunks import MAX_VALUE, Chunks, is_reference
 from .deadlines import deadline_after
 
 _FIELD = "coracle_chunks"
-_TTL = 30 * 86400.0
-"""An ack deletes the chunks. Those of a purged or dead-lettered task stay this long."""
 
 
-def send_task(send: Callable[[Value], None], value: Value, delay: float, chunks: Chunks) -> None:
+def send_task(send: Callable[[Value], None], value: Value, chunks: Chunks) -> None:
     try:
         if len(value.data) <= MAX_VALUE or not is_worker():
             send(value)
@@ -24,7 +23,7 @@ def send_task(send: Callable[[Value], None], value: Value, delay: float, chunks:
     except ProblemError as error:
         if error.status != 413 or not is_worker():
             raise
-    with chunks.stored(value.data, deadline_after(delay + _TTL)) as reference:
+    with chunks.stored(value.data, deadline_after(None)) as reference:
         send(Value.from_json({_FIELD: reference}))
 
 

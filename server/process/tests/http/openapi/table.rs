@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use coracle_test_support::reference::inline;
 use coracle_test_support::variables;
 use serde_json::Value;
 
@@ -53,14 +54,27 @@ fn endpoint_tables_match_the_routes() {
 /// Renders the description of a resource type and its requests.
 fn made(family: &Value) -> String {
     let description = family["description"].as_str().unwrap();
-    let mut text = format!("{description}\n\n| request | does | takes |\n|---|---|---|\n");
+    let mut text =
+        format!("{description}\n\n| Request | Effect | Parameters | Permission |\n|---|---|---|---|\n");
     for (method, path, operation) in operations() {
         if operation["tags"][0] == family["name"] {
             let does = operation["summary"].as_str().unwrap().trim_end_matches('.');
-            writeln!(text, "| `{method} {path}` | {does} | {} |", taken(operation)).unwrap();
+            let needs = permission(operation);
+            writeln!(text, "| `{method} {path}` | {does} | {} | {needs} |", taken(operation)).unwrap();
         }
     }
     text
+}
+
+/// Renders the permission that an operation needs. The page explains *per object*.
+fn permission(operation: &Value) -> String {
+    let text = operation["x-right"].as_str().unwrap();
+    if text.starts_with("authentication, and permission for each") {
+        return "*per object*".to_owned();
+    }
+
+    let is_one_rule = text.split(' ').count() == 2 && !text.starts_with("the ");
+    if is_one_rule { format!("`{text}`") } else { inline(text) }
 }
 
 /// Renders the names of the query parameters, and a description of the body.

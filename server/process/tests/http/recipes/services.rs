@@ -208,3 +208,21 @@ async fn deregistering_or_draining_a_removed_instance_ends_its_kept_overrides() 
         assert!(service().await["kept_overrides"][0].is_null());
     }
 }
+
+#[tokio::test]
+async fn a_deregistration_can_keep_overrides_without_reporting_a_failure() {
+    let server = start(|_| {}).await;
+    let instance = "/v1/services/web/instances/a";
+    let deregister = format!("{instance}?keep_overrides=true");
+    server.expect(201, "PUT", instance, r#"{"address":"h"}"#).await;
+    server.expect(200, "DELETE", &deregister, "").await;
+    server.expect(404, "GET", "/v1/services/web", "").await;
+
+    server.expect(201, "PUT", instance, r#"{"address":"h"}"#).await;
+    server.expect(200, "PUT", &format!("{instance}/maintenance"), "").await;
+    server.expect(200, "DELETE", &deregister, "").await;
+    // A repeated request must not end what the first one has kept.
+    server.expect(404, "DELETE", &deregister, "").await;
+    server.expect(201, "PUT", instance, r#"{"address":"h"}"#).await;
+    assert_eq!(server.expect(200, "GET", instance, "").await.json()["status"], "maintenance");
+}

@@ -44,8 +44,8 @@ pub struct BarrierEnterArgs {
     /// [default: no limit]
     #[arg(long, value_name = "DURATION")]
     pub wait: Option<Span>,
-    /// How long the arrival remains valid after this process dies; if given without a command, also after it has
-    /// entered a double barrier and exited [default: 15s]
+    /// How long the arrival remains valid after this process dies. At a double barrier without a command, an explicit
+    /// --ttl also limits how long the participant stays inside after this process has exited [default: 15s]
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["session", "durable"])]
     pub ttl: Option<Span>,
     /// Existing session to attach the arrival to

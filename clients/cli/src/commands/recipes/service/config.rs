@@ -9,7 +9,8 @@ use crate::support::exit::Failure;
 pub struct ServiceConfigArgs {
     /// Name of the service
     pub name: String,
-    /// Protection threshold from 0 to 1: if a smaller fraction of the instances is healthy, all are returned
+    /// Protection threshold from 0 to 1. If a smaller fraction of the instances is healthy, callers get the
+    /// unhealthy instances too
     #[arg(long, value_name = "FRACTION")]
     pub protect: Option<Ratio>,
     /// How long an expired instance is shown as critical before it is deregistered

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::batch::BatchFiles;
 use super::{Work, WorkerStage, environment, scheduled};
-use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
+use crate::supervisor::{Background, CommandExit, RunLease, Signal, SupervisedCommand};
 use crate::support::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 
 const NOT_STARTED: &str = "the command could not be started";
@@ -166,6 +166,7 @@ async fn supervise(
     let mut running = command
         .lease(RunLease { valid_for: &valid_for, ttl: valid_for(), warning: Duration::ZERO })
         .grace(work.options.grace.into())
+        .background(Background::Await)
         .start()
         .await?;
 

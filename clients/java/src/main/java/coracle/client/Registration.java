@@ -94,7 +94,6 @@ public final class Registration implements AutoCloseable {
     private volatile State state = State.REGISTERED;
     private volatile long generation;
     private volatile boolean standsBy;
-    private volatile boolean hasFailed;
     private volatile Runnable renewEarly = () -> {};
 
     Registration(
@@ -129,7 +128,6 @@ public final class Registration implements AutoCloseable {
                     return completedFuture(this);
                 },
                 error -> {
-                    markFailed();
                     deregister();
                     return failedFuture(error);
                 });
@@ -205,14 +203,6 @@ public final class Registration implements AutoCloseable {
         unsent.put("load", String.format(Locale.ROOT, "%.3f", load));
     }
 
-    /**
-     * Records that the instance ends because of a failure, so call it before closing. If an operator has disabled the
-     * instance, it then stays disabled when the same ID registers again.
-     */
-    public void markFailed() {
-        hasFailed = true;
-    }
-
     /** Deregisters, and then lingers so that callers notice. Close your port after this returns. */
     @Override
     public void close() {
@@ -252,7 +242,7 @@ public final class Registration implements AutoCloseable {
                         : context.sendUnless(
                                 Call.delete(path)
                                         .query("generation", generation)
-                                        .flag("failed", hasFailed),
+                                        .flag("keep_overrides", true),
                                 context.engine().background(),
                                 ErrorCode.INSTANCE_NOT_FOUND,
                                 ErrorCode.INSTANCE_REPLACED));

@@ -76,19 +76,4 @@ class RenewalsTest {
         coracle.lock("a").run(LONG, held -> coracle.kv().put("k", "v", WriteOption.session(held.session())));
         assertTrue(coracle.kv().get("k").isEmpty());
     }
-
-    @Test
-    void aFailedRegistrationSaysSoWhenItDeregisters(TestServer server) throws Exception {
-        try (var relay = new Relay(server.url());
-                var coracle = relay.newClient()) {
-            var service = coracle.service("web").linger(Duration.ZERO);
-            service.register("h", 1).close();
-            assertEquals(0, relay.count("DELETE .*failed=true.*"));
-
-            try (var registration = service.register("h", 1)) {
-                registration.markFailed();
-            }
-            assertEquals(1, relay.count("DELETE .*failed=true.*"));
-        }
-    }
 }

@@ -34,7 +34,6 @@ public final class CoracleAutoServiceRegistration
     private final List<RegistrationLifecycle<CoracleRegistration>> hooks;
     private final boolean usesServerPort;
     private Status status = Status.STARTING;
-    private boolean wasReady;
     private @Nullable ReadinessState state;
     private @Nullable ReadinessGroup group;
     private @Nullable Thread polling;
@@ -94,7 +93,6 @@ public final class CoracleAutoServiceRegistration
 
     @Override
     public synchronized void onApplicationEvent(AvailabilityChangeEvent<ReadinessState> event) {
-        wasReady |= event.getState() == ReadinessState.ACCEPTING_TRAFFIC;
         // Repeating a state must not end a maintenance.
         if (event.getState() != state) {
             state = event.getState();
@@ -143,8 +141,7 @@ public final class CoracleAutoServiceRegistration
             polling = null;
         }
         hooks.forEach(hook -> hook.postProcessBeforeStopRegister(instance));
-        // An application that fails while it starts must not end an operator's override.
-        registry.deregisterBriefly(instance, !wasReady);
+        registry.deregisterBriefly(instance);
         hooks.forEach(hook -> hook.postProcessAfterStopRegister(instance));
     }
 

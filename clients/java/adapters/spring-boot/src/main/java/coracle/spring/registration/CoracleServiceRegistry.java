@@ -149,11 +149,7 @@ public final class CoracleServiceRegistry implements ServiceRegistry<Registratio
     }
 
     /** Like {@link #deregister}, but an outage does not hold up a shutdown. */
-    void deregisterBriefly(Registration instance, boolean hasFailed) {
-        var registration = registered.get(Key.of(instance));
-        if (hasFailed && registration != null) {
-            registration.markFailed();
-        }
+    void deregisterBriefly(Registration instance) {
         closeBriefly(List.of(Key.of(instance)));
     }
 
