@@ -107,7 +107,7 @@ def upgraded() -> None:
 
     print("--- data without authentication: it stays disabled, with warnings, until it is enabled")
     no_files = ["--env=CORACLE_ADMIN_TOKEN_FILE=", "--env=CORACLE_DEFAULT_PEER_SECRET_FILE="]
-    node = start_node("older", *no_files)
+    node = start_node("older", *no_files, "--env=CORACLE_PEER_ALLOW_PLAIN=true")
     node.coracle("kv", "put", "color", "blue")
     node.remove()
 

@@ -12,7 +12,7 @@ from commands import ROOT, request, run, soon, start
 
 from .clients import clients
 from .control_plane import GATEWAY, URL
-from .installation import Installation, assert_fails, manual, released_commit, values_of
+from .installation import Installation, assert_fails, manual, released_commit
 from .repairs import account, majority, provisioning, released, single, triple
 from .stress import frozen, memory
 

@@ -147,6 +147,12 @@ impl MatrixCell {
         if second.is_some_and(|(_, it)| it.members.zip(disturbance.members).is_some_and(|(a, b)| a != b)) {
             return Some("they need clusters of different sizes");
         }
+        let is_event_first = timing == Timing::Before && subject.steps[step].kind != StepKind::Waits;
+        if second.is_some_and(|(at, it)| at == step && !is_event_first && it.name == disturbances::WEEKS_PASS)
+            && disturbance.first_build != FeatureLevel::NEWEST
+        {
+            return Some("the weeks would pass under the old default limits");
+        }
 
         let of =
             |(step, disturbance): (usize, &Disturbance)| disturbance.obstacle(subject, &subject.steps[step]);

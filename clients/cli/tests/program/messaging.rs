@@ -65,7 +65,9 @@ fn a_dead_letter_keeps_the_last_line_of_error_output() {
 fn a_background_process_keeps_its_error_output_after_the_worker_exits() {
     let shell = Shell::start();
     shell.run("mkfifo gate; c queue send q job");
-    shell.run("c queue work q --once -- sh -c '(read line <gate; echo late >&2) &' >log 2>&1; echo >gate");
+    shell.run(
+        "c queue work q --once -- setsid -f sh -c 'read line <gate; echo late >&2' >log 2>&1; echo >gate",
+    );
     wait::blocking("the line is logged", || shell.run("cat log").contains("late"));
 }
 

@@ -25,8 +25,8 @@ use crate::wait::wakeup::WaiterWatches;
 use crate::{ApiError, App, Caller};
 
 pub use admin::{
-    GenerationControlled, QueueConfigured, change_flow, configure, control, delete, expedite, pause, purge,
-    transfer,
+    GenerationControlled, QueueConfigured, change_flow, configure, control, delete, expedite, own_burst,
+    pause, purge, transfer,
 };
 pub use consume::{ConsumeRequest, QueueConsumer, consume};
 pub use generation::{Batches, ReleasedGeneration, is_broadcast, not_broadcast_error, read_generation};

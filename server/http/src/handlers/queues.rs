@@ -153,7 +153,11 @@ async fn change_flow(
     PathParams(name): PathParams<String>,
     Write(call, caller, JsonPayload(wanted)): Write<JsonPayload<wire::QueueFlow>>,
 ) -> ApiResult<wire::QueueInfo> {
-    let flow = flow::from_json(wanted)?;
+    let mut flow = flow::from_json(wanted)?;
+    if let Some(queue::RateChange::To(rate)) = flow.rate.as_mut().filter(|_| wanted.burst.is_none()) {
+        rate.burst = app::own_burst(&call.state, &caller, &name).await?.unwrap_or(rate.burst);
+    }
+
     let done =
         app::change_flow(&call.state, caller, &name, flow).await?.map(|it| body::queue(&name, it.queue));
     Ok(Reply::written(&done, &done.outcome))

@@ -7,6 +7,8 @@ use super::steps::{Action, Step, StepKind};
 use super::subjects::Subject;
 use super::{machines, operator};
 
+pub const WEEKS_PASS: &str = "weeks pass";
+
 pub struct Disturbance {
     pub name: &'static str,
     /// Each of these makes a cell.
@@ -100,7 +102,7 @@ pub static ALL: &[Disturbance] = &[
     // An idempotency key does not last that long.
     Disturbance {
         timings: &[Timing::Before],
-        ..event("weeks pass", Need::Messages, |scene| Box::pin(machines::pause_for_weeks(scene)))
+        ..event(WEEKS_PASS, Need::Messages, |scene| Box::pin(machines::pause_for_weeks(scene)))
     },
     event("break", Need::BarrierQueue, |scene| Box::pin(operator::break_generation(scene))),
     event("purge", Need::Queue, |scene| Box::pin(operator::purge(scene))),

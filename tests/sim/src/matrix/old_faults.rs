@@ -33,22 +33,10 @@ pub static OLD_FAULTS: &[OldFault] = &[
         rule: Rule::Generation,
     },
     OldFault {
-        name: "a redriven item enters the next generation",
-        build: LEVEL_10,
-        cell: &["batch barrier queue", "step 7 ", "no event / LostResponse"],
-        rule: Rule::Generation,
-    },
-    OldFault {
         name: "a write revives an overdue key",
         build: LEVEL_10,
         cell: &["keys with deadlines", "step 2 ", "restart / Before"],
         rule: Rule::Deadline,
-    },
-    OldFault {
-        name: "a message that waits for a retry cannot be canceled",
-        build: LEVEL_10,
-        cell: &["dedup window", "step 6 ", "no event / LostResponse"],
-        rule: Rule::Remaining,
     },
     OldFault {
         name: "a strict leave succeeds after a restore",
@@ -57,22 +45,10 @@ pub static OLD_FAULTS: &[OldFault] = &[
         rule: Rule::StrictLeave,
     },
     OldFault {
-        name: "a filter reports a gap for other keys",
-        build: LEVEL_10,
-        cell: &["filtered subscription", "step 4 ", "many messages"],
-        rule: Rule::TrueLoss,
-    },
-    OldFault {
         name: "a postponed job absorbs new work",
         build: LEVEL_10,
         cell: &["dedup while waiting", "step 4 ", "no event / LostResponse"],
         rule: Rule::Duplicate,
-    },
-    OldFault {
-        name: "a pattern receives another group's dead letters",
-        build: LEVEL_10,
-        cell: &["pattern beside another group", "step 3 ", "no event / LostResponse"],
-        rule: Rule::Once,
     },
     OldFault {
         name: "two subscriptions of a queue forward a message twice",

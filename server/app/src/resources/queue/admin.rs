@@ -64,6 +64,16 @@ pub async fn change_flow(
     configured(app, done, name, queue::default_config(name)).await
 }
 
+/// Returns a queue's burst, unless that is the default, which follows the count of its rate.
+///
+/// # Errors
+/// The leader cannot be reached in time.
+pub async fn own_burst(app: &App, caller: &Caller, name: &str) -> Result<Option<u64>, ApiError> {
+    app.read_barrier(caller.deadline).await?;
+    let rate = super::config(app, name).flow().rate;
+    Ok(rate.filter(|rate| rate.burst != rate.count).map(|rate| rate.burst))
+}
+
 async fn configured(
     app: &App,
     done: AppReply<Outcome>,

@@ -2,7 +2,7 @@
 //! (P2).
 
 use coracle_recipes::topic::{Nack, Operation, Outcome, Receipt, Receive, Received, Settle, is_pattern};
-use coracle_store::{SessionId, Timestamp};
+use coracle_store::{Millis, SessionId, Timestamp};
 
 use super::NAME;
 use super::model::{Model, Published, on_topics};
@@ -100,7 +100,7 @@ impl Cursor<'_> {
         let most = self.subscription.max_deliveries;
         let now = entry.time;
         if let Some(logged) = self.subscription.logged(entry) {
-            logged.receipts.iter().try_for_each(|it| self.settle(*it, &logged.how, now))?;
+            logged.receipts.iter().try_for_each(|it| self.settle(*it, &logged.how, entry))?;
         }
         if let Some((Operation::Receive(request), Some(Outcome::Received(got)))) = on_topics(entry) {
             self.receive(entry, &request, &got)?;
@@ -124,7 +124,8 @@ impl Cursor<'_> {
         Ok(())
     }
 
-    fn settle(&mut self, (shown, is_taken): (Receipt, bool), how: &Settle, now: Timestamp) -> Verdict {
+    fn settle(&mut self, (shown, is_taken): (Receipt, bool), how: &Settle, entry: &Entry) -> Verdict {
+        let now = entry.time;
         let letter = self
             .letters
             .iter_mut()
@@ -134,7 +135,15 @@ impl Cursor<'_> {
             return Ok(());
         };
         ensure!(is_taken, "P2", NAME, "{shown:?} was rejected before its delivery ended");
+        let is_too_late = |delay: Millis| {
+            let expires = letter.message.expires.filter(|_| letter.message.is_kept_at(entry.revision));
+            entry.level.dead_letters_late_retries()
+                && delay.0 > 0
+                && expires.is_some_and(|it| it <= now.after(delay))
+        };
+        let is_dead_letter = matches!(how, Settle::Nack(nack) if is_too_late(nack.delay));
         match (how, &mut letter.state) {
+            _ if is_dead_letter => letter.state = State::Finished,
             (Settle::Nack(how), _) => letter.fail(how, self.subscription.max_deliveries, now),
             (Settle::Renew(span), State::Out { until, .. }) => {
                 *until = Some(now.after(span.unwrap_or(VISIBILITY)));

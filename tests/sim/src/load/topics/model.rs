@@ -28,6 +28,8 @@ pub struct Published {
     /// Whether readers that missed the message must be notified. They need not be if a newer value for its key replaced
     /// it.
     pub is_loss: bool,
+    /// When the `max_age` of its topic removes it.
+    pub expires: Option<Timestamp>,
     topic: Box<str>,
     key: Option<Box<str>>,
     time: Timestamp,
@@ -123,6 +125,7 @@ impl Model {
             body: it.body,
             gone: None,
             is_loss: false,
+            expires: bounds.max_age.map(|age| entry.time.after(age)),
             topic: topic.clone(),
             key: it.key,
             time: entry.time,

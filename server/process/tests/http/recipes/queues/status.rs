@@ -165,3 +165,16 @@ async fn a_batch_has_the_trace_of_its_first_item() {
 
     assert_eq!(post(&server, "q/receive").await["items"][0]["traceparent"], TRACE);
 }
+
+#[tokio::test]
+async fn a_new_rate_keeps_only_a_burst_that_was_set() {
+    let server = start(|_| {}).await;
+    for (change, burst) in [
+        (r#"{"rate":"10/1s"}"#, 10),
+        (r#"{"rate":"20/1s"}"#, 20),
+        (r#"{"rate":"20/1s","burst":3}"#, 3),
+        (r#"{"rate":"50/1s"}"#, 3),
+    ] {
+        assert_eq!(server.expect(200, "POST", "/v1/queues/q/flow", change).await.json()["burst"], burst);
+    }
+}
