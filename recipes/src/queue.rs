@@ -89,8 +89,7 @@ pub(crate) use events::{describe, event_origin, event_owner};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
 pub use forwarded::HeldBack;
 pub(crate) use forwarded::{
-    ForwardTarget, ForwardWriter, Obstacle, Occupancy, check_forward_target, has_allowance_for, is_empty,
-    obstacle,
+    ForwardTarget, ForwardWriter, Obstacle, Occupancy, check_forward_target, has_allowance_for, obstacle,
 };
 pub use groups::SCHEDULE_GROUP_PREFIX;
 pub use kept_position::{KeptPosition, kept_position};

@@ -1948,11 +1948,12 @@ func (c *Client) ServicesInstancesCreate(ctx context.Context, name string, body 
 
 // ServicesInstancesDeleteParams are the query parameters of [Client.ServicesInstancesDelete].
 type ServicesInstancesDeleteParams struct {
-	Generation *int64   `query:"generation"`
-	Session    string   `query:"session"`
-	Claim      string   `query:"claim"`
-	Failed     *bool    `query:"failed"`
-	IfHeld     []string `query:"if_held"`
+	Generation    *int64   `query:"generation"`
+	Session       string   `query:"session"`
+	Claim         string   `query:"claim"`
+	Failed        *bool    `query:"failed"`
+	KeepOverrides *bool    `query:"keep_overrides"`
+	IfHeld        []string `query:"if_held"`
 }
 
 // ServicesInstancesDelete sends DELETE /v1/services/{name}/instances/{id}. Deregister an instance.

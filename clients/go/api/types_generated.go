@@ -714,8 +714,7 @@ type ClusterSettings struct {
 	HistoryCount int64 `json:"history_count"`
 	// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
 	QuotaBytes int64 `json:"quota_bytes"`
-	// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. Absent
-	// below feature level 8, where all history is in memory.
+	// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
 	HistoryMemoryBytes int64 `json:"history_memory_bytes,omitzero"`
 }
 
@@ -826,7 +825,7 @@ type Deleted struct {
 	// The deleted entry. Only present when a single key is deleted with return=previous.
 	Previous *Entry `json:"previous,omitzero"`
 	// After a cancellation, the number of messages with the dedup_id that are left and may still run. They are in
-	// flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
+	// flight, or beyond the 1,000 that one request removes. Absent for other requests.
 	Remaining *int64 `json:"remaining,omitzero"`
 }
 
@@ -2446,7 +2445,7 @@ type Queue struct {
 	OverdueSince time.Time `json:"overdue_since,omitzero"`
 	// The rate of deliveries, such as 100/1m. Absent if there is no limit.
 	Rate string `json:"rate,omitzero"`
-	// What has happened to the queue's messages since it was created. Absent below feature level 7.
+	// What has happened to the queue's messages since it was created.
 	Totals *QueueTotals `json:"totals,omitzero"`
 	// How long the queue is kept while it is unused. Absent if it is kept until it is deleted.
 	TTL Duration `json:"ttl,omitzero"`

@@ -435,7 +435,7 @@ rules! {
         never_reuses_generations,
         /// Deregistering or draining a removed instance ends its kept overrides. Below, the instance is not found.
         deregisters_kept_instances,
-        /// An empty queue takes a forwarded message although its author's role is at its byte limit. Below, it does not.
-        feeds_empty_queues,
+        /// A role's topics do not count when forwarding is checked against its byte limit. Below, they do.
+        forwards_despite_topic_bytes,
     }
 }

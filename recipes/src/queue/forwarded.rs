@@ -121,10 +121,6 @@ pub(crate) fn obstacle(view: View<'_>, queue: &str, bytes: u64) -> Option<Obstac
     check_room(view, &read::config(view, &keys, queue), &head, bytes).err()
 }
 
-pub(crate) fn is_empty(view: View<'_>, queue: &str) -> bool {
-    read::head(view, &QueueKeys::new(queue)).is_none_or(|head| head.length() == 0)
-}
-
 fn check_room(view: View<'_>, config: &Config, head: &QueueHead, bytes: u64) -> Result<(), Obstacle> {
     if config.kind == Kind::Barrier {
         return Err(Obstacle::WrongKind);
@@ -149,10 +145,6 @@ impl<'t, 'a> ForwardWriter<'t, 'a> {
 
     pub fn txn(&mut self) -> &mut Txn<'a> {
         self.queue_txn.txn
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.queue_txn.head.length() == 0
     }
 
     /// Checks that the queue takes another message.

@@ -88,23 +88,6 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, principal: &Principal, rejection: &Stor
     checker.run(txn);
 }
 
-/// Retires the messages that count towards the `bytes` of a role, for which forwarding is waiting.
-pub(super) fn retire_for_role(txn: &mut Txn<'_>, role: &str) {
-    let view = txn.view();
-    let is_counted =
-        |topic: &str| view.roles_allow(&[role.into()], &[Verb::Write.on(auth::object(RESOURCE_TYPE, topic))]);
-    let topics: Vec<_> =
-        listed(view).map(|(_, topic)| topic).take(MAX_SCANNED).filter(|it| is_counted(it)).collect();
-
-    let end = txn.cost() + ENTRY_COST_BUDGET / 2;
-    for topic in topics {
-        if txn.cost() >= end {
-            return;
-        }
-        give_way(txn, &topic, Millis(0), MAX_MESSAGES);
-    }
-}
-
 /// Returns the listed topics whose messages take the space that a write lacks, and how many of them each should retire.
 /// Returns `None` if the write was rejected for another reason.
 fn topics_that_help(

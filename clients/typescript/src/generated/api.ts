@@ -724,7 +724,7 @@ export class Api extends ApiBase {
   }
 
   /** Deregister an instance. */
-  servicesInstancesDelete(params: { name: string; id: string; generation?: number; session?: string; claim?: string; failed?: boolean }, options?: WriteOptions): Promise<api.Deleted> {
+  servicesInstancesDelete(params: { name: string; id: string; generation?: number; session?: string; claim?: string; failed?: boolean; keep_overrides?: boolean }, options?: WriteOptions): Promise<api.Deleted> {
     return this.call('DELETE /v1/services/{name}/instances/{id}', params, options);
   }
 

@@ -456,10 +456,7 @@ export interface ClusterSettings {
   history_count: number;
   /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
   quota_bytes: number;
-  /**
-   * The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. Absent below
-   * feature level 8, where all history is in memory.
-   */
+  /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
   history_memory_bytes?: number;
 }
 
@@ -565,7 +562,7 @@ export interface Deleted {
   previous?: Entry;
   /**
    * After a cancellation, the number of messages with the `dedup_id` that are left and may still run. They are in
-   * flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
+   * flight, or beyond the 1,000 that one request removes. Absent for other requests.
    */
   remaining?: number;
 }
@@ -2004,7 +2001,7 @@ export interface Queue {
   overdue_since?: string;
   /** The rate of deliveries, such as `100/1m`. Absent if there is no limit. */
   rate?: string;
-  /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
+  /** What has happened to the queue's messages since it was created. */
   totals?: QueueTotals;
   /** How long the queue is kept while it is unused. Absent if it is kept until it is deleted. */
   ttl?: string;

@@ -13,8 +13,8 @@ use coracle_raft::transport::{
     RaftUnavailable, ReplySender,
 };
 use coracle_raft::types::{EntryPayload, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
-use coracle_raft::{Node, Options, StartMode, Unavailable};
-use coracle_store::SessionId;
+use coracle_raft::{Node, Options, StartMode, Unavailable, runtime};
+use coracle_store::{FeatureLevel, SessionId};
 use coracle_test_support::wait;
 use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
@@ -27,8 +27,19 @@ use tokio::time::{Instant, timeout};
 use crate::network::fixture::{FakeIncoming, Myself, listen};
 use crate::node::{addresses, open, program, put, soon};
 
-/// The response of a version that does not know a query: `Failed(Unknown)` in CBOR.
-const NO_IDEA: [u8; 4] = [0x82, 8, 0x81, 3];
+/// Returns a healthy follower's response in CBOR. The third byte of a query is the number of its variant.
+fn respond_to(query: &[u8]) -> Vec<u8> {
+    match query[2] {
+        9 => vec![0x82, 9, 0x81, FeatureLevel::NEWEST.0],
+        // It has voted in no later term.
+        10 => vec![0x82, 10, 0x81, 0],
+        11 => [&[0x82, 11, 0x81, 0x1b][..], &runtime::wall_clock().0.to_be_bytes()].concat(),
+        // It has no flags for settings.
+        12 => vec![0x82, 12, 0x81, 0x80],
+        // `Failed(Unknown)`.
+        _ => vec![0x82, 8, 0x81, 3],
+    }
+}
 
 /// `VotedTerm(23)` in CBOR.
 const LATER_TERM: [u8; 4] = [0x82, 10, 0x81, 23];
@@ -46,7 +57,7 @@ enum Mood {
     HasVotedAgain,
 }
 
-/// A follower of an older build that grants every vote.
+/// A follower that grants every vote.
 struct Follower {
     mood: Arc<watch::Sender<Mood>>,
     /// The number of requests that arrived after it stopped responding.
@@ -121,9 +132,9 @@ impl PeerService for Follower {
         Err(io::Error::other("no snapshots"))
     }
 
-    fn forward(&self, _: NodeId, _: Bytes, reply: ReplySender) {
+    fn forward(&self, _: NodeId, query: Bytes, reply: ReplySender) {
         if *self.mood.borrow() == Mood::Talks {
-            reply.send(&NO_IDEA);
+            reply.send(&respond_to(&query));
         } else if *self.mood.borrow() == Mood::HasVotedAgain {
             reply.send(&LATER_TERM);
         } else {
@@ -163,7 +174,7 @@ async fn pair() -> Pair {
         Arc::new(follower),
     );
     node.propose(&put("a", "1"), soon()).await.unwrap();
-    node.read_barrier(soon()).await.expect("an older build is asked in its own words");
+    node.read_barrier(soon()).await.unwrap();
     Pair { node, mood, ignored, _kept: (server, data) }
 }
 

@@ -246,9 +246,11 @@ impl Policy {
         self.write_rates.get(role).copied().filter(|_| self.is_auth_enabled)
     }
 
-    pub(super) fn is_role_full(&self, role: &str) -> bool {
+    pub(super) fn is_role_full(&self, role: &str, exempt: Option<ResourceType>) -> bool {
         let max = self.roles.get(role).and_then(|role| role.limits.bytes);
-        self.is_auth_enabled && max.is_some_and(|max| self.usage.used_bytes(role).unwrap_or(0) >= max)
+        let exempt = exempt.and_then(|it| self.usage.used_bytes_of(role, it)).unwrap_or(0);
+        self.is_auth_enabled
+            && max.is_some_and(|max| self.usage.used_bytes(role).unwrap_or(0) - exempt >= max)
     }
 
     /// Builds the index from existing keys.

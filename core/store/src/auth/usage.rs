@@ -20,7 +20,7 @@ struct RoleUsage {
 #[derive(Default)]
 pub(super) struct UsageByRole {
     by_role: BTreeMap<Box<str>, RoleUsage>,
-    bytes: Vec<u64>,
+    bytes: Vec<BTreeMap<ResourceType, u64>>,
     free_slots: Vec<usize>,
     /// For the keys from each entry up to the next: the slots that count them, ascending. Adjacent entries differ.
     slots_by_range: BTreeMap<Key, Vec<usize>>,
@@ -32,7 +32,12 @@ impl UsageByRole {
     }
 
     pub fn used_bytes(&self, role: &str) -> Option<u64> {
-        self.by_role.get(role).map(|usage| self.bytes[usage.slot])
+        self.by_role.get(role).map(|usage| self.bytes[usage.slot].values().sum())
+    }
+
+    /// Returns the part of [`Self::used_bytes`] that is stored in one resource type.
+    pub fn used_bytes_of(&self, role: &str, resource_type: ResourceType) -> Option<u64> {
+        self.bytes[self.by_role.get(role)?.slot].get(&resource_type).copied()
     }
 
     /// Updates the usage after a role was changed or removed. Touches only the ranges of that role.
@@ -52,7 +57,7 @@ impl UsageByRole {
 
         if let Some(spans) = spans {
             let slot = self.free_slots.pop().unwrap_or_else(|| {
-                self.bytes.push(0);
+                self.bytes.push(BTreeMap::new());
                 self.bytes.len() - 1
             });
             self.bytes[slot] = count_bytes(&spans, keys);
@@ -90,7 +95,7 @@ impl UsageByRole {
     pub fn on_key_changed(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
         let Some((_, slots)) = self.slots_by_range.range::<Key, _>(..=key).next_back() else { return };
         for slot in slots {
-            let bytes = &mut self.bytes[*slot];
+            let bytes = self.bytes[*slot].entry(key.resource_type()).or_default();
             *bytes = *bytes + size(key, record) - size(key, previous);
         }
     }
@@ -124,9 +129,13 @@ fn stored_keys(names: NameSet) -> Vec<NameSet> {
     }
 }
 
-fn count_bytes(spans: &MergedRanges, keys: &KeyMap) -> u64 {
+fn count_bytes(spans: &MergedRanges, keys: &KeyMap) -> BTreeMap<ResourceType, u64> {
     let within = |(start, end): &(Key, Key)| {
         keys.range((Bound::Included(start.clone()), Bound::Excluded(end.clone())))
     };
-    spans.0.iter().flat_map(within).map(|(key, record)| mvcc::quota_size(key, record.value.len())).sum()
+    let mut bytes = BTreeMap::new();
+    for (key, record) in spans.0.iter().flat_map(within) {
+        *bytes.entry(key.resource_type()).or_default() += size(key, Some(record));
+    }
+    bytes
 }

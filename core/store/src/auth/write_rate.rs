@@ -175,14 +175,15 @@ impl View<'_> {
         self.state.policy.roles_of(principal).map(|(name, _)| name.into()).collect()
     }
 
-    /// Returns when the cluster may next write on behalf of a role, or `None` while the role is at its byte limit.
+    /// Returns when the cluster may next write on behalf of a role, or `None` while the role is at its byte limit. Its
+    /// data of the resource type `exempt` does not count.
     #[must_use]
-    pub fn role_may_write_at(self, role: &str) -> Option<Timestamp> {
+    pub fn role_may_write_at(self, role: &str, exempt: Option<crate::ResourceType>) -> Option<Timestamp> {
         let State { policy, write_rates, now, .. } = self.state;
         let debt = policy.write_rate_of(role).map(|rate| write_rates.debt(role, rate, nanos(*now)));
         let ahead = debt.map_or(0, |debt| debt.automatic(nanos(*now)));
         let wait = Millis(ahead.saturating_sub(AUTOMATIC_BURST).div_ceil(NANOS_PER_MILLI));
-        (!policy.is_role_full(role)).then(|| now.after(wait))
+        (!policy.is_role_full(role, exempt)).then(|| now.after(wait))
     }
 }
 

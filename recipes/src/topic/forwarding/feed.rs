@@ -20,6 +20,7 @@ use super::behind;
 use crate::encoded;
 use crate::invariants::Checked;
 use crate::queue::{self, HeldBack, Obstacle, Occupancy};
+use crate::topic::RESOURCE_TYPE;
 use crate::topic::log::{decoded, global_key, put};
 use crate::topic::position::MessagePosition;
 
@@ -80,20 +81,19 @@ impl Wait {
         self.end(view).is_some_and(|at| at <= view.now())
     }
 
-    /// Returns whether this waits for a role's byte limit, which does not apply to an empty queue.
-    pub fn ends_when_empty(&self, view: View<'_>) -> bool {
-        view.level().feeds_empty_queues() && matches!(self, Self::Role(_)) && self.end(view).is_none()
-    }
-
     /// Returns when the wait ends if nothing else changes.
-    fn end(&self, view: View<'_>) -> Option<Timestamp> {
+    pub fn end(&self, view: View<'_>) -> Option<Timestamp> {
         match self {
             Self::Turn => Some(view.now()),
             Self::Queue(_) => None,
             Self::Quota(occupancy, size) => {
                 (occupancy.has_space(view) || queue::has_allowance_for(view, *size)).then(|| view.now())
             }
-            Self::Role(role) => view.role_may_write_at(role),
+            // A backlog in its topics can fill a role's byte limit by itself, and only forwarding drains it.
+            Self::Role(role) => view.role_may_write_at(
+                role,
+                view.level().forwards_despite_topic_bytes().then_some(RESOURCE_TYPE),
+            ),
         }
     }
 
@@ -174,9 +174,8 @@ pub(in crate::topic) fn on_message_removed(txn: &mut Txn<'_>, position: MessageP
 
 /// Tells a queue's feed, if it has one, that the queue may take a message that it has refused.
 pub(crate) fn on_queue_changed(txn: &mut Txn<'_>, queue: &str) {
-    let may_end =
-        |wait: Wait| matches!(wait, Wait::Queue(_) | Wait::Quota(..)) || wait.ends_when_empty(txn.view());
-    if Feed::read(txn.view(), queue).is_some_and(|feed| may_end(feed.wait)) {
+    if Feed::read(txn.view(), queue).is_some_and(|feed| matches!(feed.wait, Wait::Queue(_) | Wait::Quota(..)))
+    {
         Feed::set_wait(txn, queue, Some(Wait::Turn), None);
     }
 }

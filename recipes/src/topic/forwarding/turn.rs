@@ -12,10 +12,9 @@ use super::feed::{Feed, Wait};
 use super::round::SCANNED_PER_COST;
 use super::source::Source;
 use super::spared;
-use crate::queue::{self, ForwardWriter};
+use crate::queue::ForwardWriter;
 use crate::shared::timer::ENTRY_COST_BUDGET;
 use crate::topic::position::MessagePosition;
-use crate::topic::shortage;
 use crate::topic::skip::Lookups;
 use crate::topic::subscription::SubscriptionName;
 
@@ -76,10 +75,6 @@ pub(super) fn take(
         // Waiting receivers may have taken messages since.
         Some(wait @ (Wait::Queue(_) | Wait::Quota(..))) => {
             Some(wait.obstacle(txn.view(), queue).map_or(Wait::Turn, |it| Wait::of(it, merge.refused_size)))
-        }
-        Some(Wait::Role(role)) if Wait::Role(role.clone()).ends_when_empty(txn.view()) => {
-            shortage::retire_for_role(txn, &role);
-            Some(if queue::is_empty(txn.view(), queue) { Wait::Turn } else { Wait::Role(role) })
         }
         Some(wait) => Some(wait),
         None => behind::first(txn.view(), queue).map(|_| Wait::Turn),
@@ -149,7 +144,7 @@ impl<'q> Merge<'q> {
         let source = &mut self.sources[place.source];
         // Moving a cursor adds to the history even if no message matches, but not to a role's bytes.
         let is_ahead_of_rate =
-            |role: &&str| txn.view().role_may_write_at(role).is_some_and(|at| at > txn.now());
+            |role: &&str| Wait::Role((*role).into()).end(txn.view()).is_some_and(|at| at > txn.now());
         if let Some(role) = source.roles().find(is_ahead_of_rate) {
             return Err(Wait::Role(role.into()));
         }
@@ -174,9 +169,7 @@ impl<'q> Merge<'q> {
                 self.refused_size = writer.size_with(found);
                 return Err(Wait::of(obstacle, self.refused_size));
             }
-            let is_empty = writer.is_empty();
-            check_roles(writer.txn().view(), &roles, is_empty)
-                .inspect_err(|_| self.blocker = Some(found.position))?;
+            check_roles(writer.txn().view(), &roles).inspect_err(|_| self.blocker = Some(found.position))?;
 
             let mark = writer.txn().history_mark();
             writer.add(found);
@@ -210,8 +203,6 @@ impl<'q> Merge<'q> {
     }
 }
 
-/// A role's byte limit does not hold back an empty queue. The backlog itself can fill that limit, and would never drain.
-fn check_roles(view: View<'_>, roles: &BTreeSet<Box<str>>, is_empty: bool) -> Result<(), Wait> {
-    let is_obstacle = |wait: &Wait| !(wait.is_over(view) || (is_empty && wait.ends_when_empty(view)));
-    roles.iter().map(|role| Wait::Role(role.clone())).find(is_obstacle).map_or(Ok(()), Err)
+fn check_roles(view: View<'_>, roles: &BTreeSet<Box<str>>) -> Result<(), Wait> {
+    roles.iter().map(|role| Wait::Role(role.clone())).find(|wait| !wait.is_over(view)).map_or(Ok(()), Err)
 }

@@ -1481,13 +1481,14 @@ class AsyncApi(PlainCalls):
 
     async def services_instances_delete(
         self, name: str, id: str, *, generation: int | None = None, session: str | None = None,
-        claim: str | None = None, failed: bool | None = None, if_held: Sequence[str] | None = None,
+        claim: str | None = None, failed: bool | None = None, keep_overrides: bool | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
         """Deregister an instance."""
         return await self._call(
             "DELETE", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}", models.Deleted,
-            {"generation": generation, "session": session, "claim": claim, "failed": failed, "if_held": if_held},
-            needs_key=True,
+            {"generation": generation, "session": session, "claim": claim, "failed": failed,
+            "keep_overrides": keep_overrides, "if_held": if_held}, needs_key=True,
         )
 
     async def services_instances_disable(

@@ -65,7 +65,7 @@ fn keep_forwarded_messages(driver: &mut Driver) {
 #[test]
 fn a_byte_limit_outlasts_the_token_that_set_up_the_forwarding() {
     for level in [FeatureLevel::FORWARDING, FeatureLevel::NEWEST] {
-        let mut driver = cluster(level, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+        let mut driver = cluster(level, RoleLimits { bytes: Some(40_000), ..RoleLimits::default() });
         as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
         driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
         delete_team_token(&mut driver);
@@ -87,14 +87,43 @@ fn a_backlog_that_exceeds_the_byte_limit_by_itself_drains() {
 
     publish_backlog(&mut driver);
     driver.wait(20);
-    assert_eq!(subscription(&driver, "a.t").acked, 1);
+    assert!((1..15).contains(&subscription(&driver, "a.t").acked));
     assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_feed_that_its_own_backlog_held_back_continues_when_the_level_rises() {
+    let limits = RoleLimits { bytes: Some(30_000), ..RoleLimits::default() };
+    let mut driver = cluster(FeatureLevel::MERGED_FORWARDING, limits);
+    as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+    publish_backlog(&mut driver);
+    assert!(drain(&mut driver, "a.q").is_empty());
+
+    driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
+    assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_byte_limit_bounds_the_sum_of_all_queues() {
+    let mut driver =
+        cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(50_000), ..RoleLimits::default() });
+    for number in 0..20 {
+        as_team(&mut driver, |driver| forward(driver, &format!("a.t{number}"), &format!("a.q{number}")));
+    }
+    for number in 0..20 {
+        let large = NewTopicMessage { body: vec![0; 20_000].into(), ..draft(0) };
+        try_publish(&mut driver, &format!("a.t{number}"), vec![large]).unwrap();
+    }
+    driver.wait(20);
+
+    let forwarded: u64 = (0..20).map(|number| subscription(&driver, &format!("a.t{number}")).acked).sum();
+    assert_eq!(forwarded, 3);
 }
 
 #[test]
 fn a_byte_limit_applies_to_whoever_widens_the_filter() {
     let mut driver =
-        cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+        cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(40_000), ..RoleLimits::default() });
     let forward_to = Some("a.q".into());
     declare(
         &mut driver,
@@ -167,7 +196,7 @@ fn an_old_message_does_not_end_the_wait_for_recent_ones() {
 #[test]
 fn a_forwarding_whose_token_and_role_are_deleted_stops_and_loses_nothing() {
     for level in [FeatureLevel::FORWARDING, FeatureLevel::MERGED_FORWARDING, FeatureLevel::NEWEST] {
-        let mut driver = cluster(level, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+        let mut driver = cluster(level, RoleLimits { bytes: Some(40_000), ..RoleLimits::default() });
         let role = team_role(RoleLimits::default());
         let token = AccessToken::new([9; 32].into(), None, vec!["setup".into()]);
         let additions = vec![
@@ -199,7 +228,7 @@ fn a_forwarding_whose_token_and_role_are_deleted_stops_and_loses_nothing() {
 #[test]
 fn a_full_role_holds_a_queue_back_only_while_its_message_exists() {
     for is_other_waiting in [false, true] {
-        // At this level, the limit also holds back an empty queue.
+        // At this level, the role's topics count too.
         let mut driver = cluster(
             FeatureLevel::MERGED_FORWARDING,
             RoleLimits { bytes: Some(50_000), ..RoleLimits::default() },

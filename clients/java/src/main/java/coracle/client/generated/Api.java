@@ -1100,7 +1100,7 @@ public final class Api {
 
     /** Deregister an instance. <code>DELETE /v1/services/{name}/instances/{id}</code>. */
     public Model.Deleted servicesInstancesDelete(String name, String id) { return servicesInstancesDelete(name, id, new Query()); }
-    /** Accepts generation, session, claim, failed, if_held. */
+    /** Accepts generation, session, claim, failed, keep_overrides, if_held. */
     public Model.Deleted servicesInstancesDelete(String name, String id, Query query) {
         return Blocking.await(() -> async.servicesInstancesDelete(name, id, query));
     }

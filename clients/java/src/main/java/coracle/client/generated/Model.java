@@ -1454,10 +1454,7 @@ public final class Model {
         /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
         @JsonProperty public long quotaBytes() { return quotaBytes; }
 
-        /**
-         * The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
-         * Absent below feature level 8, where all history is in memory.
-         */
+        /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
         @JsonProperty public @Nullable Long historyMemoryBytes() { return historyMemoryBytes; }
 
         @Override public Map<String, Object> toJson() {
@@ -1762,8 +1759,7 @@ public final class Model {
 
         /**
          * After a cancellation, the number of messages with the <code>dedup_id</code> that are left and may still
-         * run. They are in flight, or beyond the 1,000 that one request removes. Absent below feature level 11,
-         * and for other requests.
+         * run. They are in flight, or beyond the 1,000 that one request removes. Absent for other requests.
          */
         @JsonProperty public @Nullable Long remaining() { return remaining; }
 
@@ -6261,7 +6257,7 @@ public final class Model {
         /** The rate of deliveries, such as <code>100/1m</code>. Absent if there is no limit. */
         @JsonProperty public @Nullable String rate() { return rate; }
 
-        /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
+        /** What has happened to the queue's messages since it was created. */
         @JsonProperty public @Nullable QueueTotals totals() { return totals; }
 
         /** How long the queue is kept while it is unused. Absent if it is kept until it is deleted. */

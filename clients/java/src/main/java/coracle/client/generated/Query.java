@@ -60,6 +60,7 @@ public final class Query {
     public Query keep(long keep) { set("keep", keep); return this; }
     public Query keepDeleted(@Nullable Duration keepDeleted) { set("keep_deleted", keepDeleted); return this; }
     public Query keepExpiry(boolean keepExpiry) { set("keep_expiry", keepExpiry); return this; }
+    public Query keepOverrides(boolean keepOverrides) { set("keep_overrides", keepOverrides); return this; }
     public Query keepSession(boolean keepSession) { set("keep_session", keepSession); return this; }
     public Query keepValue(boolean keepValue) { set("keep_value", keepValue); return this; }
     public Query key(@Nullable String key) { set("key", key); return this; }
