@@ -39,7 +39,7 @@ impl std::fmt::Display for LossReason {
 #[non_exhaustive]
 pub enum Error {
     /// The server returned an error response.
-    #[error("{0}")]
+    #[error("{0}{advice}", advice = upgrade_advice(.0))]
     Problem(Box<Problem>),
     /// No node responded before the deadline.
     #[error("no node responded in time: {detail}")]
@@ -175,8 +175,31 @@ impl Error {
     }
 }
 
+/// Returns the end of the message for the problems that a server of an earlier release can cause.
+fn upgrade_advice(problem: &Problem) -> &'static str {
+    let is_unknown = matches!(problem.error_code(), ErrorCode::UnknownParameter | ErrorCode::RouteNotFound)
+        || problem.detail.contains("unknown field");
+    if is_unknown { "; if the server is older than this client, upgrade the server" } else { "" }
+}
+
 impl From<Problem> for Error {
     fn from(problem: Problem) -> Self {
         Error::Problem(Box::new(problem))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_a_server_does_not_know_suggests_an_upgrade() {
+        let suggests = |code, detail: &str| {
+            Error::from(Problem::from_code(code, detail)).to_string().contains("upgrade")
+        };
+        assert!(suggests(ErrorCode::RouteNotFound, "no such route"));
+        assert!(suggests(ErrorCode::UnknownParameter, "reset"));
+        assert!(suggests(ErrorCode::InvalidArgument, "unknown field `keep_handled`"));
+        assert!(!suggests(ErrorCode::InvalidArgument, "ttl: too short"));
     }
 }

@@ -17,7 +17,6 @@ use super::retired::{self, Checker};
 use super::timers::update_topic;
 use super::{RESOURCE_TYPE, Rejection, owed, upgrade};
 use crate::auth;
-use crate::shared::timer::ENTRY_COST_BUDGET;
 
 const LISTED: u8 = b'L';
 /// While the quota is not full, streams have this long to read a message.

@@ -76,7 +76,8 @@ pub async fn service(
 ) -> Result<Arc<Endpoints>, LookupError> {
     // A node that restarts during an outage cannot catch up, and what it has on disk is better than nothing.
     let has_caught_up = app.node.has_caught_up();
-    if !has_caught_up && !app.is_cut_off() {
+    let may_answer = has_caught_up || app.is_cut_off() && app.node.is_level_served();
+    if !may_answer {
         return Err(LookupError::Loading);
     }
 

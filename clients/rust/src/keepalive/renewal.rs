@@ -44,6 +44,11 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
                 Err(error) => error,
             };
 
+        let is_first_failure = shared.status.borrow().state != SessionState::Suspended;
+        if is_first_failure && error.error_code() == Some(ErrorCode::RouteNotFound) {
+            shared.client.warnings.report(&format!("a session cannot be renewed: {error}"));
+        }
+
         let rejection = match error.error_code() {
             Some(ErrorCode::EpochChanged) => return LossReason::Expired,
             // The credentials have changed during the attempt, so the next one follows at once.

@@ -33,7 +33,7 @@ impl NodeInner {
         }
         if self.known_leader().is_some() && !self.shared.is_level_served() {
             return Some(format!(
-                "this node does not serve until its data has risen from feature level {} to {}. If that does not happen, the other members run a release before the previous one: upgrade them too, as docs/operations/upgrade.md describes",
+                "this node does not serve until its data has risen from feature level {} to {}. If that does not happen, the other members run an older release or have --hold-level: upgrade them too, as docs/operations/upgrade.md describes",
                 self.shared.read().store.level().0,
                 runtime::oldest_served_level().0
             ));

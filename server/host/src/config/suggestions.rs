@@ -8,13 +8,15 @@ use super::{SETTINGS, etcd};
 
 /// Variables that the command line reads, or sets for its child processes. A trailing `_` marks a prefix.
 const CLI_VARIABLES: &str = "URL TIMEOUT TOKEN TOKEN_ USER PASSWORD_ CACERT CERT KEY EDITOR BIN QUEUE RECEIPT DELIVERIES \
-                           KV_ LOCK_ SEMAPHORE_ ELECTION_ SERVICE_ MESSAGE_";
+                           KV_ LOCK_ SEMAPHORE_ ELECTION_ SERVICE_ MESSAGE_ BARRIER_ BATCH_ SCHEDULE SCHEDULE_ ENCLOSING_";
 
 /// What other programs call `listen`.
 const LISTEN_SYNONYMS: [&str; 5] = ["port", "host", "bind", "addr", "address"];
 
 /// The similarity of two swapped letters, as in `jion`, or of a missing word, as in `admin_token` and `data_dir`.
 const NEAR_MISS: f64 = 0.89;
+/// The similarity above which a setting is suggested.
+const SIMILAR: f64 = 0.75;
 
 fn nearest(name: &str, names: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     let name = name.to_lowercase().replace('-', "_");
@@ -22,7 +24,7 @@ fn nearest(name: &str, names: impl Iterator<Item = &'static str>) -> Option<&'st
         return Some("listen");
     }
     let near =
-        names.map(|known| (strsim::jaro_winkler(&name, known), known)).filter(|(alike, _)| *alike > 0.75);
+        names.map(|known| (strsim::jaro_winkler(&name, known), known)).filter(|(alike, _)| *alike > SIMILAR);
     near.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, known)| known)
 }
 
@@ -66,8 +68,10 @@ pub fn is_near_miss(name: &str) -> bool {
     let Some((program, rest)) = name.split_once('_') else { return false };
     let mut settings = SETTINGS.iter().map(|setting| setting.name).chain(["config"]);
     let is_near = |setting: &str| {
-        let has_extra_word = rest.rsplit_once('_').is_some_and(|(start, _)| start == setting);
-        has_extra_word || strsim::jaro_winkler(rest, setting) >= NEAR_MISS
+        let likeness = strsim::jaro_winkler(rest, setting);
+        let shares_word =
+            rest.contains('_') && rest.split('_').any(|word| setting.split('_').any(|it| it == word));
+        likeness >= NEAR_MISS || likeness > SIMILAR && shares_word
     };
     program != "etcd" && settings.any(is_near)
 }
@@ -92,10 +96,23 @@ mod tests {
             "CORACLE_ADMIN_TOKEN",
             "CORACLE_DATA_DIR",
             "CORACLE_JOIN_URLS",
+            "CORACLE_ADMIN_FILE",
+            "CORACLE_AUTH_TOKEN_FILE",
+            "CORACLE_INITIAL_MEMBERS",
         ] {
             assert!(is_near_miss(name), "{name}");
         }
-        for name in ["CORACLE_VERSION", "CORACLE_HOME", "CORACLE_IMAGE", "CORACLE_CACHE", "ETCD_NAME"] {
+        for name in [
+            "CORACLE_VERSION",
+            "CORACLE_HOME",
+            "CORACLE_IMAGE",
+            "CORACLE_CACHE",
+            "CORACLE_IMAGE_TAG",
+            "CORACLE_OLD_BINS",
+            "CORACLE_NO_SKIPS",
+            "CORACLE_PAGES_PORT",
+            "ETCD_NAME",
+        ] {
             assert!(!is_near_miss(name), "{name}");
         }
     }
