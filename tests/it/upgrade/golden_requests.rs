@@ -16,7 +16,7 @@ use futures::StreamExt;
 use reqwest::Method;
 use tokio::task::JoinSet;
 
-use super::{BUSY, Version, found, let_lead, level, start_release};
+use super::{BUSY, Version, let_lead, level, start_release};
 
 /// Number of golden tests that run concurrently. Most of their time is spent on the first election.
 const TOGETHER: usize = 4;
