@@ -243,6 +243,7 @@ async fn one_or_all_members_can_be_downgraded_while_the_level_is_held(release: R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
+    const NEW_SETTING: &str = r#"{"max_bytes":1000}"#;
     let mut cluster = found(&[Version::Holding; 2], &[]).await;
     cluster.nodes[0].http().put("/v1/kv/a", "1").expect(201).await;
     Version::New.replace(&mut cluster.nodes[0]).await;
@@ -250,7 +251,7 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
     {
         let_lead(node).await;
         wait_for_log(node, WAITS).await;
-        node.http().delete("/v1/counters?prefix=a").expect_error(501, "not_implemented").await;
+        node.http().put("/v1/queues/q", NEW_SETTING).expect_error(501, "not_implemented").await;
         let mut status = std::process::Command::new(program::path());
         let status = status
             .args(["cluster", "status", "--output=table"])
@@ -258,9 +259,9 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
             .output()
             .unwrap();
         assert!(String::from_utf8_lossy(&status.stdout).contains(expected_text), "{status:?}");
-        assert_eq!(level(node).await, 1);
+        assert_eq!(level(node).await, 12);
     }
     Version::New.replace(&mut cluster.nodes[1]).await;
     level_rises(&cluster.nodes[0]).await;
-    cluster.nodes[0].http().delete("/v1/counters?prefix=a").expect(200).await;
+    cluster.nodes[0].http().put("/v1/queues/q", NEW_SETTING).expect(201).await;
 }
