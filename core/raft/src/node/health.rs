@@ -77,20 +77,17 @@ impl NodeInner {
             return MemberHealth::Reported(self.health_report().await.into());
         }
 
-        match self.call_peer(member, &PeerRequest::Query(PeerQuery::Health), deadline).await {
-            Ok(PeerResponse::Health(report)) => MemberHealth::Reported(report),
-            _ => {
-                let error = self.peers.connection_error(member).unwrap_or_else(|| "no response".to_owned());
-                MemberHealth::Unreachable(if self.peers.is_pinged_by(member) {
-                    format!(
-                        "{error}; it can call {0}, so only calls from {0} to it fail",
-                        self.directory.name
-                    )
-                } else {
-                    error
-                })
-            }
+        let response = self.call_peer(member, &PeerRequest::Query(PeerQuery::Health), deadline).await;
+        if let Ok(PeerResponse::Health(report)) = response {
+            return MemberHealth::Reported(report);
         }
+
+        let error = self.peers.connection_error(member).unwrap_or_else(|| "no response".to_owned());
+        MemberHealth::Unreachable(if self.peers.is_pinged_by(member) {
+            format!("{error}; it can call {0}, so only calls from {0} to it fail", self.directory.name)
+        } else {
+            error
+        })
     }
 
     pub async fn health_report(&self) -> HealthReport {
