@@ -80,7 +80,7 @@ async fn wait_for_permits_continues_on_another_node() {
     assert!(requests.len() >= 4, "{requests:?}");
     assert!(requests.iter().all(|request| request.target == expected), "{requests:?}");
     permits.release().await.unwrap();
-    assert_eq!(server.lines().last().unwrap(), &format!("DELETE /v1/sessions/{ID}"));
+    assert_eq!(server.last_call(), format!("DELETE /v1/sessions/{ID}"));
 }
 
 #[tokio::test]

@@ -134,6 +134,11 @@ impl Fake {
     pub fn lines(&self) -> Vec<String> {
         self.seen().iter().map(Request::line).collect()
     }
+
+    /// Returns the last request that is no renewal. One that has left is not canceled, so it can arrive after a release.
+    pub fn last_call(&self) -> String {
+        self.lines().into_iter().rfind(|line| !line.ends_with("/renew")).unwrap_or_default()
+    }
 }
 
 /// Switches the test and its clients to the stepped clock. It can run fast, because the servers share the test's thread.

@@ -101,7 +101,7 @@ async fn member_sends_updates_and_leaves_with_its_session() {
             (at(1, "&progress=40"), "10.0.0.8".to_owned())
         ]
     );
-    assert_eq!(server.lines().last().unwrap(), &format!("DELETE /v1/sessions/{}", id(1)));
+    assert_eq!(server.last_call(), format!("DELETE /v1/sessions/{}", id(1)));
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn member_rejoins_with_its_latest_value_after_session_loss() {
     member.say("10.0.0.9");
     wait::until("it is told", async || puts(&server).last().unwrap().1 == "10.0.0.9").await;
     member.leave().await.unwrap();
-    assert_eq!(server.lines().last().unwrap(), &format!("DELETE /v1/sessions/{}", id(2)));
+    assert_eq!(server.last_call(), format!("DELETE /v1/sessions/{}", id(2)));
 }
 
 #[tokio::test]

@@ -177,10 +177,8 @@ async fn dropping_the_last_handle_closes_the_session() {
     assert_eq!(renewals(&server), 1, "still kept for the clone");
     drop(clone);
     let deletion = format!("DELETE /v1/sessions/{ID}");
-    wait::within("the session is closed", Duration::from_secs(2), async || {
-        server.lines().last() == Some(&deletion)
-    })
-    .await;
+    wait::within("the session is closed", Duration::from_secs(2), async || server.last_call() == deletion)
+        .await;
 }
 
 #[tokio::test]

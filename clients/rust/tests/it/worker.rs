@@ -166,7 +166,7 @@ async fn a_dropped_worker_closes_its_session_only_after_its_acknowledgement() {
     }
     wait::until("the close", async || fake.lines().iter().any(|line| line.starts_with("DELETE"))).await;
     assert_eq!(settled(&fake), ["ack"; 4]);
-    assert_eq!(fake.lines().last().unwrap(), "DELETE /v1/sessions/7587d8aa00000001");
+    assert_eq!(fake.last_call(), "DELETE /v1/sessions/7587d8aa00000001");
 }
 
 #[tokio::test]
