@@ -37,9 +37,9 @@ _ETCD_PUTS = [{"requestPut": {"key": _base64(f"k{n}")}} for n in range(128)]
 _COMBINED = _json(
     sends=[{"headers": {"idempotency-key": f"#-{n}"}, "base64": "eA=="} for n in range(100)]
 )
-_RECEIPTS = _json(receipts=[f"1-{n}-1" for n in range(100)])
+_RECEIPTS = _json(receipts=[f"r1:1-{n}.2" for n in range(100)])
 _SESSIONS = _json(sessions=[{"id": f"{n + 1:016x}"} for n in range(500)])
-_LOCKS = _json(items=[{"name": f"#-{n}"} for n in range(64)])
+_LOCKS = _json(items=[{"name": f"#-{n}"} for n in range(32)])
 # The routes that take a list. A `#` in a body becomes a number that no other request has.
 BATCHES: dict[str, tuple[str, bytes]] = {
     "send_batches": ("POST /v1/queues/jobs/batch", _TINY_MESSAGES),

@@ -50,6 +50,7 @@ pub struct ClientShares {
     pub requests: usize,
     pub uploads: usize,
     pub responses: usize,
+    pub renewals: usize,
 }
 
 impl MemoryBudget {
@@ -67,6 +68,7 @@ impl MemoryBudget {
                 requests: to_usize(divisible / 24),
                 uploads: to_usize(divisible / 12),
                 responses: to_usize(divisible / 12),
+                renewals: to_usize(divisible / 48),
             },
             quota: (max_quota(memory) / MIB * MIB).clamp(MIB, Settings::default().quota_bytes),
             history_memory: Some(memory / 256).filter(|bytes| *bytes < Settings::HISTORY_MEMORY),

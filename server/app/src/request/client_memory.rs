@@ -24,10 +24,12 @@ pub enum Purpose {
     Uploads,
     /// Large responses that are being built or read.
     Responses,
+    /// Requests that renew many sessions and instances.
+    Renewals,
 }
 
 impl Purpose {
-    pub const ALL: [Self; 4] = [Self::Connections, Self::Requests, Self::Uploads, Self::Responses];
+    pub const ALL: [Self; 5] = [Self::Connections, Self::Requests, Self::Uploads, Self::Responses, Self::Renewals];
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -36,6 +38,7 @@ impl Purpose {
             Self::Requests => "requests",
             Self::Uploads => "uploads",
             Self::Responses => "responses",
+            Self::Renewals => "renewals",
         }
     }
 }
@@ -45,8 +48,8 @@ impl Purpose {
 pub struct ClientMemory {
     /// The size up to which the process may grow for clients.
     ceiling: usize,
-    shares: [usize; 4],
-    used: [AtomicUsize; 4],
+    shares: [usize; Purpose::ALL.len()],
+    used: [AtomicUsize; Purpose::ALL.len()],
     /// What all purposes together may use beyond their shares.
     spare: AtomicUsize,
 }
@@ -55,10 +58,10 @@ impl ClientMemory {
     /// Nothing is spare before the first call of [`Self::record_size`].
     #[must_use]
     pub fn new(budget: &MemoryBudget) -> Arc<Self> {
-        let ClientShares { connections, requests, uploads, responses } = budget.clients;
+        let ClientShares { connections, requests, uploads, responses, renewals } = budget.clients;
         Arc::new(Self {
             ceiling: budget.ceiling,
-            shares: [connections, requests, uploads, responses],
+            shares: [connections, requests, uploads, responses, renewals],
             used: Default::default(),
             spare: AtomicUsize::new(0),
         })
@@ -161,7 +164,7 @@ mod tests {
     fn memory() -> Arc<ClientMemory> {
         let mut budget = MemoryBudget::of(None);
         budget.ceiling = 1000;
-        budget.clients = ClientShares { connections: 100, requests: 100, uploads: 100, responses: 100 };
+        budget.clients = ClientShares { connections: 100, requests: 100, uploads: 100, responses: 100, renewals: 0 };
         ClientMemory::new(&budget)
     }
 

@@ -136,6 +136,9 @@ pub async fn read(request: Request, kind: BodyKind) -> HandlerResult<(Call, Head
         if call.endpoint.urgency > Urgency::Ordinary {
             call.body_reservation.mark_urgent();
         }
+        if call.endpoint.urgency == Urgency::Vital {
+            call.body_reservation.mark_renewal();
+        }
         let declared = announced.and_then(|length| usize::try_from(length).ok()).unwrap_or(0);
         // Most bodies have already arrived, so poll once before paying for a timer.
         let mut collecting =
@@ -207,13 +210,8 @@ fn reserve(app: &App, reservation: &mut BudgetReservation, size: BodySize) -> Ha
 
 /// Reserves the memory that a request takes besides its body.
 pub fn reserve_more(call: &mut Context, bytes: usize) -> HandlerResult<()> {
-    let has_room = try_reserve_more(call, bytes);
+    let has_room = call.body_reservation.grow(&call.state.body_budget, bytes);
     require_room(&call.state, has_room)
-}
-
-/// Like [`reserve_more`], for a request that can also do with less.
-pub fn try_reserve_more(call: &mut Context, bytes: usize) -> bool {
-    call.body_reservation.grow(&call.state.body_budget, bytes)
 }
 
 fn require_room(app: &App, has_room: bool) -> HandlerResult<()> {

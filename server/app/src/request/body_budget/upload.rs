@@ -36,12 +36,18 @@ pub struct BudgetReservation {
     charge: Option<MemoryCharge>,
     is_queued: bool,
     is_urgent: bool,
+    is_renewal: bool,
 }
 
 impl BudgetReservation {
     /// Marks a request that load limits do not apply to. A small body is then never refused.
     pub fn mark_urgent(&mut self) {
         self.is_urgent = true;
+    }
+
+    /// Marks a request whose large body competes only with other renewals, so that uploads cost nobody a lock.
+    pub fn mark_renewal(&mut self) {
+        self.is_renewal = true;
     }
 
     /// Adds the request itself, because it has to wait for admission. Returns false if it does not fit.
@@ -92,11 +98,11 @@ impl BudgetReservation {
         let fits = |purpose| memory.has_room(purpose, bytes - own(purpose));
         // A queue must leave the memory of requests to those that it waits for.
         let is_small = bytes <= SMALL && !self.is_queued;
-        let is_only_upload = || memory.used(Purpose::Uploads) == own(Purpose::Uploads);
+        let large = if self.is_renewal { Purpose::Renewals } else { Purpose::Uploads };
         let purpose = if is_small && (self.is_urgent || fits(Purpose::Requests)) {
             Purpose::Requests
-        } else if fits(Purpose::Uploads) || is_only_upload() {
-            Purpose::Uploads
+        } else if fits(large) || memory.used(large) == own(large) {
+            large
         } else {
             return false;
         };

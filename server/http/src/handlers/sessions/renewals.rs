@@ -12,7 +12,8 @@ use coracle_recipes::auth;
 use coracle_recipes::service::{self, InstanceRef, InstanceUpdate};
 use coracle_store::auth::SessionAccess;
 use coracle_store::command::UpdateSession;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use http::HeaderMap;
 use tokio::time::{Instant, timeout};
 
@@ -27,8 +28,6 @@ use crate::response::combined::write_results;
 
 /// The memory of one renewal while it waits for the leader.
 const RENEWAL_BYTES: usize = 4 * 1024;
-/// How many renewals run at once if the node has no memory for all. They must not be rejected for that.
-const FEW: usize = 4;
 /// The shortest wait for a further result, once a renewal has succeeded.
 const MIN_PATIENCE: Duration = Duration::from_millis(250);
 
@@ -74,9 +73,8 @@ async fn renew_all(WithBody(mut call, wanted): WithBody<Renewals>) -> ApiResult<
     let renewals = sessions.into_iter().map(Renewal::Session);
     let renewals: Vec<_> = renewals.chain(instances.into_iter().map(Renewal::Instance)).collect();
 
-    let has_room = body::try_reserve_more(&mut call, renewals.len() * RENEWAL_BYTES);
-    let at_once = if has_room { renewals.len() } else { FEW };
-    let mut results = run(&call, renewals, at_once).await;
+    body::reserve_more(&mut call, renewals.len() * RENEWAL_BYTES)?;
+    let mut results = run(&call, renewals).await;
 
     // The client must fail over, as after a single renewal.
     if results.iter().all(Result::is_err)
@@ -115,12 +113,12 @@ fn is_unavailable(result: &HandlerResult<Response>) -> bool {
 }
 
 /// Returns the results in order. A renewal that waits for a disk does not hold back the others.
-async fn run(call: &Context, renewals: Vec<Renewal>, at_once: usize) -> Vec<HandlerResult<Response>> {
+async fn run(call: &Context, renewals: Vec<Renewal>) -> Vec<HandlerResult<Response>> {
     let started = Instant::now();
     let mut results: Vec<_> = renewals.iter().map(|_| None).collect();
-    let mut running = stream::iter(renewals.into_iter().enumerate())
+    let mut running: FuturesUnordered<_> = (renewals.into_iter().enumerate())
         .map(|(index, renewal)| async move { (index, renew(call, renewal).await) })
-        .buffer_unordered(at_once);
+        .collect();
 
     let mut patience = None;
     while let Ok(Some((index, result))) = timeout(patience.unwrap_or(Duration::MAX), running.next()).await {

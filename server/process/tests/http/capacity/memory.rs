@@ -78,6 +78,37 @@ async fn a_node_without_memory_for_connections_passes_its_health_checks() {
 }
 
 #[tokio::test]
+async fn many_renewals_compete_for_memory_only_with_each_other() {
+    let server = start(|config| {
+        without_spare_memory(config);
+        config.budget.clients.uploads = 0;
+        config.budget.clients.renewals = 1024 * KIB;
+    })
+    .await;
+    let sessions: Vec<_> = (1..=500).map(|id| json!({ "id": format!("{id:016x}") })).collect();
+    let renewals = json!({ "sessions": sessions }).to_string();
+    let stall = async |method, path, purpose, body: &[u8]| {
+        let mut client = Client::connect(server.address).await;
+        let whole = request(method, path, &[], body);
+        client.send(&whole[..whole.len() - 1]).await;
+        wait::until("the body is counted", async || used(&server, purpose).await > 0).await;
+        client
+    };
+
+    let _upload = stall("PUT", "/v1/kv/stalled", "uploads", &vec![b'x'; 80 * KIB]).await;
+    server.expect(200, "POST", "/v1/renewals", renewals.clone()).await;
+
+    let padded = " ".repeat(80 * KIB) + &renewals;
+    let mut other = stall("POST", "/v1/renewals", "renewals", padded.as_bytes()).await;
+    server.expect(503, "POST", "/v1/renewals", renewals.clone()).await;
+    server.expect(200, "POST", "/v1/renewals", json!({ "sessions": sessions[..2] }).to_string()).await;
+
+    other.send(b"}").await;
+    assert_eq!(other.response(false).await.status, 200);
+    server.expect(200, "POST", "/v1/renewals", renewals).await;
+}
+
+#[tokio::test]
 async fn batches_count_with_their_decoded_size() {
     let server = start(|config| {
         without_spare_memory(config);
