@@ -60,11 +60,12 @@ pub struct EventInfo {
     pub size: Option<u64>,
     /// When the written key expires, if it has a deadline.
     pub expires_at: Option<Instant>,
-    /// Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven.
+    /// Where a message that is `sent` or `removed` came from, with its group and deduplication ID. Absent if it has none
+    /// of these.
     pub origin: Option<Box<MessageOrigin>>,
 }
 
-/// Where a message was before it entered its queue.
+/// Where a message was before it entered its queue, and the names that its sender gave it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -84,6 +85,9 @@ pub struct MessageOrigin {
     /// Its message group, which for a forwarded message is its key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
+    /// The deduplication ID with which it was sent, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedup_id: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -169,7 +173,8 @@ pub(crate) struct EventWire {
     /// When the written key expires, if it has a deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires_at: Option<Instant>,
-    /// Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven.
+    /// Where a message that is `sent` or `removed` came from, with its group and deduplication ID. Absent if it has none
+    /// of these.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Box<MessageOrigin>>,
     /// This and `time` belong to a [`crate::HistoryEvent`].

@@ -28,8 +28,8 @@ pub enum QueueKind {
     Barrier,
 }
 
-/// Exponential backoff for redelivery. The delay after the n-th failed delivery is `min * factor^(n-1)`, capped at
-/// `max`.
+/// Exponential backoff for redelivery. The delay after the n-th failed delivery is `min * factor^(n-1)`, plus up to
+/// half of that as jitter. It stays between `min` and `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -166,6 +166,36 @@ pub struct Count {
     pub count: u64,
     /// The revision at which the request was applied or read.
     pub revision: u64,
+}
+
+/// The number of selected messages in one part of a queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueMessageCount"))]
+#[non_exhaustive]
+pub struct MessageCount {
+    /// The number of selected messages.
+    pub count: u64,
+    /// How many of them are in flight.
+    pub in_flight: u64,
+    /// The five groups with the most of them, the largest first.
+    pub groups: Vec<GroupCount>,
+    /// The number of messages that were examined.
+    pub scanned: u64,
+    /// Pass this as `until` to act only on the counted messages. It is the same for all parts.
+    pub revision: u64,
+    /// The `cursor` of the next part, whose counts must be added. Absent for the last part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_cursor: Option<String>,
+}
+
+/// The number of selected messages in one group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueGroupCount"))]
+pub struct GroupCount {
+    /// The group's name.
+    pub name: String,
+    /// The number of its messages.
+    pub count: u64,
 }
 
 /// A message that a redrive named but did not move.

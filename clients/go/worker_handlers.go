@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"runtime/debug"
 	"strings"
 	"sync"
@@ -225,9 +226,10 @@ func (w *worker[M]) requeueFailed(lease *lease, cause error) *wire.Request {
 	if errors.Is(cause, ErrQuotaExceeded) || errors.Is(cause, ErrDiskFull) {
 		return request.Param("count", false).Param("delay", 5*time.Second)
 	}
-	// Without a delay, all attempts would be used up within a second.
+	// Without a delay, all attempts would be used up within a second. The jitter spreads out those that failed together.
 	if w.hasRetryPolicy == nil || !w.hasRetryPolicy(w.handling) {
-		request.Param("delay", min(time.Second<<min(max(lease.deliveries-1, 0), 6), time.Minute))
+		longest := min(time.Second<<min(max(lease.deliveries-1, 0), 6), time.Minute)
+		request.Param("delay", longest-rand.N(longest/3))
 	}
 	return request
 }

@@ -128,6 +128,7 @@ fn authorize_dismissal(authorizer: Authorizer<'_>, scope: &losses::Scope) -> Aut
         Scope::One(it @ (Object::Queue(name) | Object::Service(name))) => {
             return of(it.family()).require_with_read(Verb::Configure, name);
         }
+        Scope::UpTo(scope, _) => return authorize_dismissal(authorizer, scope),
         Scope::Prefix(family, prefix) => (*family, &**prefix),
         Scope::Overflow(family) => (*family, ""),
     };
@@ -227,13 +228,15 @@ impl TypeAuthorizer<'_> {
             It::Collect(name, _)
             | It::Leave(name, _)
             | It::Cancel(name, _)
+            | It::ExpediteIds(name, _)
             | It::Expedite { queue: name, .. } => self.require_with_read(Verb::Write, name),
             It::Ack(it) | It::Nack(it, _) | It::Renew(it, _) => {
                 self.require_with_read(Verb::Write, &it.queue)
             }
-            It::Remove(name, _) | It::Purge { queue: name, .. } | It::Delete(name) => {
-                self.require_with_read(Verb::Purge, name)
-            }
+            It::Remove(name, _)
+            | It::Purge { queue: name, .. }
+            | It::PurgeIds { queue: name, .. }
+            | It::Delete(name) => self.require_with_read(Verb::Purge, name),
             // Each dead letter's destination is authorized when the redrive reaches that message.
             It::Redrive { queue: name, to, .. } | It::RedriveIds { queue: name, to, .. } => {
                 self.require(Verb::Read, name)?;

@@ -28,6 +28,7 @@
 mod admin;
 mod backlog;
 pub mod barrier;
+mod by_id;
 mod dead_letter;
 mod dedup;
 mod dedup_index;
@@ -84,8 +85,8 @@ pub use barrier::progress::{
 };
 pub use barrier::{BarrierQueueConfig, Generation};
 pub(crate) use dropped::delete_if_unused;
-pub use events::{MessageOrigin, is_message_event, sent_value, state_transition};
-pub(crate) use events::{describe, event_origin, event_owner};
+pub use events::{MessageOrigin, event_origin, is_message_event, sent_value, state_transition};
+pub(crate) use events::{describe, event_owner};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
 pub use forwarded::HeldBack;
 pub(crate) use forwarded::{
@@ -111,7 +112,7 @@ pub use read::{
     Statistics, WaitingReceiver, active_consumer, active_consumer_key, count_ahead, expected_bytes, find,
     in_flight_keys, is_current, receipts, visibility_end, waiting_receivers,
 };
-pub(crate) use redrive::dead_letter_source;
+pub use redrive::{dead_letter_source, max_ids};
 pub(crate) use scheduled::{
     ScheduledMessage, SendingSchedule, check_schedule_target, has_scheduled_message, send_scheduled,
 };
@@ -138,8 +139,6 @@ pub const MAX_RECEIVE_BATCH: usize = 100;
 pub const MAX_RECEIVE_BYTES: usize = 1024 * 1024;
 /// Maximum number of messages that one entry purges, redrives or expires.
 pub const MAX_MESSAGES_PER_ENTRY: usize = 1_000;
-/// Maximum number of IDs in one redrive.
-pub const MAX_REDRIVE_IDS: usize = 100;
 /// Maximum number of headers of a message.
 pub const MAX_HEADERS: usize = 32;
 /// The maximum of all durations of a queue: delays, windows and retention.
@@ -227,12 +226,14 @@ pub(crate) fn apply(
         Operation::Expedite { queue, first, last, is_single } => {
             expedite::expedite(txn, &queue, first, last, is_single)
         }
+        Operation::ExpediteIds(queue, ids) => by_id::expedite(txn, &queue, &ids),
         Operation::Leave(queue, ticket) => Ok(receive::leave(txn, &queue, ticket)),
         Operation::Ack(receipts) => settle::ack(txn, &receipts),
         Operation::Nack(receipts, nack) => settle::nack(txn, &receipts, &nack),
         Operation::Renew(receipts, visibility) => settle::renew(txn, &receipts, visibility),
         Operation::Remove(queue, id) => admin::remove(txn, &queue, id),
         Operation::Purge { queue, until, in_flight } => admin::purge(txn, &queue, until, in_flight),
+        Operation::PurgeIds { queue, ids, in_flight } => by_id::purge(txn, &queue, &ids, in_flight),
         Operation::Redrive { queue, to, limit, after } => {
             redrive::redrive(txn, principal, &queue, to.as_deref(), limit, after)
         }
@@ -329,7 +330,9 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         | Operation::Remove(..)
         | Operation::Cancel(..)
         | Operation::Expedite { .. }
+        | Operation::ExpediteIds(..)
         | Operation::Purge { .. }
+        | Operation::PurgeIds { .. }
         | Operation::Configure(_, None)
         | Operation::Pause { .. }
         | Operation::Transfer { .. }

@@ -59,8 +59,11 @@ pub struct Topic {
     /// When the oldest retained message was published. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_time: Option<Instant>,
-    /// The number of subscriptions.
+    /// The number of subscriptions to this name.
     pub subscriptions: u64,
+    /// The number of subscriptions to the patterns that match this topic. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pattern_subscriptions: Option<u64>,
     /// The retention limits. One that has its default is omitted. Absent for a pattern.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "crate::known_fields::deserialize")]

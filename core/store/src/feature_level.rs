@@ -437,5 +437,11 @@ rules! {
         deregisters_kept_instances,
         /// A role's topics do not count when forwarding is checked against its byte limit. Below, they do.
         forwards_despite_topic_bytes,
+        /// A purge, an expedite and a redrive take up to 1,000 message IDs. Below, only a redrive takes IDs, and at most 100.
+        takes_message_ids,
+        /// A queue's backoff differs between messages. Below, messages that fail together return together.
+        jitters_backoff,
+        /// A dismissal can name the most lost messages that it may dismiss. Below, the server proposes no such bound.
+        bounds_dismissals,
     }
 }

@@ -66,6 +66,9 @@ containers:
       {{- if .Values.tls.secret }}
       - {name: tls, mountPath: /etc/coracle-tls, readOnly: true}
       {{- end }}
+      {{- if .Values.monitoring.serviceMonitor }}
+      - {name: metrics-token, mountPath: /etc/coracle-metrics, readOnly: true}
+      {{- end }}
 volumes:
   # Optional, so that a cluster bootstrapped without this Secret keeps running. Any other cluster requires it. The mode is 0440.
   - name: secrets
@@ -73,5 +76,9 @@ volumes:
   {{- with .Values.tls.secret }}
   - name: tls
     secret: {secretName: {{ quote . }}, defaultMode: 288}
+  {{- end }}
+  {{- if .Values.monitoring.serviceMonitor }}
+  - name: metrics-token
+    secret: {secretName: {{ $name }}-metrics, optional: true, defaultMode: 288}
   {{- end }}
 {{- end }}

@@ -31,6 +31,9 @@ CORACLE_URL: {{ $url }}
 CORACLE_CACERT: /etc/coracle-tls/ca.crt
 CORACLE_TOKEN_FILE: /etc/coracle/admin.token
 {{- end }}
+{{- if .Values.monitoring.serviceMonitor }}
+CORACLE_METRICS_TOKEN_FILE: /etc/coracle-metrics/token
+{{- end }}
 {{- with .Values.dns.role }}
 CORACLE_DNS_LISTEN: 0.0.0.0:8600
 CORACLE_DNS_ROLE: {{ quote . }}

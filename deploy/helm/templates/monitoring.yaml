@@ -1,6 +1,16 @@
 {{- include "coracle.completeValues" . }}
 {{- $name := include "coracle.prefix" . }}
 {{- if .Values.monitoring.serviceMonitor }}
+{{- $secret := printf "%s-metrics" $name }}
+{{- $existing := lookup "v1" "Secret" .Release.Namespace $secret }}
+---
+# With this token, Prometheus sees the names of queues and topics. It allows nothing else.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ quote $secret }}
+data:
+  token: {{ dig "data" "token" (randAlphaNum 43 | b64enc) $existing | quote }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -13,6 +23,7 @@ spec:
   endpoints:
     - port: metrics
       interval: 15s
+      authorization: {credentials: {name: {{ quote $secret }}, key: token}}
       relabelings:
         # The dashboard selects a cluster by its job, and the rules look for "coracle" in it.
         - {action: replace, targetLabel: job, replacement: coracle/{{ .Release.Namespace }}/{{ $name }}}

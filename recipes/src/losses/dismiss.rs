@@ -3,7 +3,7 @@
 use coracle_store::{Cause, Key, Rejection as StoreRejection, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::{ENTRY, Family, Object, RESOURCE_TYPE, close, overflow_key};
+use super::{ENTRY, Family, Object, RESOURCE_TYPE, close, overflow, overflow_key, read_complete};
 use crate::shared::{names, timer};
 use crate::{Operation, Outcome, RecipeOperation};
 
@@ -20,6 +20,9 @@ pub enum Scope {
     Prefix(#[n(0)] Family, #[n(1)] Box<str>),
     #[n(2)]
     Overflow(#[n(0)] Family),
+    /// One object or an overflow, unless it has lost more than this many messages. Requires feature level 13.
+    #[n(3)]
+    UpTo(#[n(0)] Box<Scope>, #[n(1)] u64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -57,8 +60,22 @@ pub(crate) fn dismiss(txn: &mut Txn<'_>, Dismiss(scope): &Dismiss) -> Result<Dis
         Scope::One(object) => close(txn, object).is_some(),
         Scope::Overflow(family) => txn.delete(&overflow_key(*family), Cause::Command),
         Scope::Prefix(family, prefix) => return Ok(dismiss_prefix(txn, *family, prefix)),
+        Scope::UpTo(scope, most) if lost_messages(txn, scope)? <= *most => {
+            return dismiss(txn, &Dismiss(Scope::clone(scope)));
+        }
+        Scope::UpTo(..) => false,
     };
     Ok(Dismissed { count: was_listed.into(), has_more: false })
+}
+
+fn lost_messages(txn: &mut Txn<'_>, scope: &Scope) -> Result<u64, StoreRejection> {
+    let loss = match scope {
+        _ if !txn.level().bounds_dismissals() => return Err(StoreRejection::Malformed),
+        Scope::One(object) => read_complete(txn, object),
+        Scope::Overflow(family) => overflow(txn.view(), *family).map(|it| it.loss),
+        Scope::Prefix(..) | Scope::UpTo(..) => return Err(StoreRejection::Malformed),
+    };
+    Ok(loss.map_or(0, |loss| loss.messages))
 }
 
 fn dismiss_prefix(txn: &mut Txn<'_>, family: Family, prefix: &str) -> Dismissed {

@@ -15,6 +15,7 @@ use super::txn::QueueTxn;
 use super::{Backoff, Delivery, MAX_RECEIVE_BYTES, decoded, encoded, flow, groups, read, timers};
 use crate::EventCause;
 use crate::event_detail::explain;
+use crate::shared::jitter::jitter;
 use crate::shared::suspects::is_suspect;
 
 /// How a delivery failed.
@@ -261,7 +262,7 @@ impl QueueTxn<'_, '_> {
             self.delete_message(id, &body, ItemOutcome::Dropped, EventCause::Expired);
             self.count_dropped();
             self.leave_group(id, &body);
-        } else if mortal && let Some(why) = self.reason_to_give_up(&body, &history, failure, most) {
+        } else if mortal && let Some(why) = self.reason_to_give_up(id, &body, &history, failure, most) {
             if self.is_over_budget() {
                 self.explain_failure(&self.keys.delayed(id), failure);
                 return self.defer_dead_letter(id, history, why);
@@ -272,7 +273,7 @@ impl QueueTxn<'_, '_> {
             if history.deliveries == 0 {
                 self.restore_legacy_dedup_id(id, &body);
             }
-            let mut delay = self.retry_delay(&history, failure);
+            let mut delay = self.retry_delay(id, &history, failure);
             if mortal
                 && failure.is_abandoned()
                 && is_suspect(self.txn, history.deliveries.into(), most.into())
@@ -286,6 +287,7 @@ impl QueueTxn<'_, '_> {
     /// Returns why a failed message gets no further delivery, if that is so.
     fn reason_to_give_up(
         &self,
+        id: MessageId,
         body: &MessageBody<'_>,
         history: &DeliveryHistory,
         failure: &DeliveryFailure<'_>,
@@ -300,17 +302,22 @@ impl QueueTxn<'_, '_> {
 
         // A run that misses its starting deadline is recorded by its schedule.
         let expires = body.expires.filter(|_| body.schedule.is_none());
-        let delay = self.retry_delay(history, failure);
+        let delay = self.retry_delay(id, history, failure);
         let is_too_late = delay.0 > 0
             && self.end_of_life(body.sent, expires).is_some_and(|end| end <= self.txn.now().after(delay));
         (is_too_late && self.txn.level().dead_letters_late_retries()).then_some(crate::DELAYED_PAST_EXPIRY)
     }
 
     /// Returns the delay that the consumer has requested, or else the queue's backoff.
-    fn retry_delay(&self, history: &DeliveryHistory, failure: &DeliveryFailure<'_>) -> Millis {
-        let backoff = || self.config.retry.filter(|_| failure.counted);
-        let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(history.deliveries)));
-        delay.unwrap_or(Millis(0))
+    fn retry_delay(&self, id: MessageId, history: &DeliveryHistory, failure: &DeliveryFailure<'_>) -> Millis {
+        match (failure.delay, self.config.retry.filter(|_| failure.counted)) {
+            (Some(delay), _) => delay,
+            (None, Some(backoff)) if self.txn.level().jitters_backoff() => {
+                backoff.jittered(id, history.deliveries)
+            }
+            (None, Some(backoff)) => backoff.after(history.deliveries),
+            (None, None) => Millis(0),
+        }
     }
 
     /// Makes a failed message ready again, at once or after `delay`.
@@ -390,5 +397,13 @@ impl Backoff {
             span = span.saturating_mul(u64::from(self.factor));
         }
         Millis(span.min(self.max.0))
+    }
+
+    /// Returns a delay that is up to half as long again, and stays within `min..=max`. Near `max`, it can be shorter.
+    fn jittered(&self, id: MessageId, deliveries: u32) -> Millis {
+        let longest = (self.after(deliveries).0 * 3 / 2).min(self.max.0);
+        let shortest = (longest * 2).div_ceil(3).max(self.min.0);
+        let seed = id.bytes().into_iter().chain(deliveries.to_le_bytes());
+        Millis(shortest + jitter(seed, Millis(longest - shortest)).0)
     }
 }

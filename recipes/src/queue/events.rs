@@ -62,25 +62,28 @@ pub(crate) fn event_owner(event: &Event) -> Option<Box<str>> {
     }
 }
 
-/// Where a message was before it entered its queue. At least one of the two places is set.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Where a message was before it entered its queue, and the names that its sender gave it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MessageOrigin {
     /// The topic and seq from which it was forwarded.
     pub topic: Option<(Box<str>, u64)>,
     /// Its queue and ID before it became a dead letter.
     pub queue: Option<(Box<str>, MessageId)>,
     pub group: Option<Box<str>>,
+    pub dedup_id: Option<Box<str>>,
 }
 
-/// Returns the origin of the message that an event adds or removes, unless it was sent to its queue.
-pub(crate) fn event_origin(event: &Event) -> Option<MessageOrigin> {
+/// Returns the origin of the message that an event adds or removes, unless that is empty.
+#[must_use]
+pub fn event_origin(event: &Event) -> Option<MessageOrigin> {
     let Some((_, QueueKeyKind::Body(_))) = QueueKeys::parse(&event.key) else { return None };
     let body: MessageBody<'_> = decoded(&event.record.as_ref().or(event.previous.as_ref())?.value);
 
     let group = body.group.map(Into::into).or_else(|| body.death.as_ref()?.group.clone());
+    let dedup_id = body.dedup_id.map(Into::into).or_else(|| body.death.as_ref()?.dedup_id.clone());
     let topic = body.source.map(|source| (source.topic, source.seq));
     let queue = body.death.map(|death| (death.queue, death.id)).or(body.redriven_from);
-    (topic.is_some() || queue.is_some()).then_some(MessageOrigin { topic, queue, group })
+    Some(MessageOrigin { topic, queue, group, dedup_id }).filter(|it| *it != MessageOrigin::default())
 }
 
 /// Returns whether an in-flight record starts a new delivery, rather than updating the previous one.

@@ -46,10 +46,7 @@ pub(super) fn expedite(
         }
 
         count += 1;
-        if !queue_txn.expedite_suspect(id) {
-            timers::clear_delay(queue_txn.txn, &queue_txn.keys, id, delayed.until);
-            queue_txn.end_delay_now(id, delayed);
-        }
+        queue_txn.expedite(id, delayed);
     }
 
     if count > 0 {
@@ -59,6 +56,13 @@ pub(super) fn expedite(
 }
 
 impl QueueTxn<'_, '_> {
+    pub(super) fn expedite(&mut self, id: MessageId, delayed: Delayed) {
+        if !self.expedite_suspect(id) {
+            timers::clear_delay(self.txn, &self.keys, id, delayed.until);
+            self.end_delay_now(id, delayed);
+        }
+    }
+
     /// Returns the group that a delayed message has yet to join, and when it would. A retry is still in its group.
     fn place_in_group(&self, id: MessageId) -> Option<(Box<str>, Timestamp)> {
         let delayed: Delayed = decoded(&self.txn.get(&self.keys.delayed(id))?.value);

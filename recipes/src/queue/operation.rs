@@ -79,7 +79,7 @@ pub enum Operation {
     /// Deletes the queue with its configuration and messages. Waiting receivers continue to wait.
     #[n(14)]
     Delete(#[n(0)] Box<str>),
-    /// Like [`Self::Redrive`], but moves only these 1..=100 dead letters. The IDs are those in the dead-letter queue.
+    /// Like [`Self::Redrive`], but moves only these dead letters. The IDs are those in the dead-letter queue.
     #[n(15)]
     RedriveIds {
         #[n(0)]
@@ -121,6 +121,19 @@ pub enum Operation {
         #[n(3)]
         is_single: bool,
     },
+    /// Removes up to 1,000 messages. Those in flight stay, unless `in_flight` is set. Requires feature level 13.
+    #[n(21)]
+    PurgeIds {
+        #[n(0)]
+        queue: Box<str>,
+        #[n(1)]
+        ids: Vec<MessageId>,
+        #[n(2)]
+        in_flight: bool,
+    },
+    /// Ends the delays of up to 1,000 messages. Requires feature level 13.
+    #[n(22)]
+    ExpediteIds(#[n(0)] Box<str>, #[n(1)] Vec<MessageId>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -329,7 +342,7 @@ impl Config {
     }
 }
 
-/// Exponential backoff. The delay after the nth failed delivery is `min * factor^(n-1)`, at most `max`.
+/// Exponential backoff. The delay after the nth failed delivery is `min * factor^(n-1)` with jitter, at most `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Backoff {
     #[n(0)]

@@ -74,6 +74,14 @@ pub enum Outcome {
         #[n(1)]
         next: Option<MessageId>,
     },
+    /// The entry has examined this many of the listed IDs, and affected `count` messages. The rest need another entry.
+    #[n(12)]
+    Examined {
+        #[n(0)]
+        ids: u64,
+        #[n(1)]
+        count: u64,
+    },
 }
 
 /// What a cancellation did to the messages with a dedup ID.

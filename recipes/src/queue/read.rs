@@ -357,6 +357,8 @@ pub struct MessageHandle {
     history: DeliveryHistory,
     owner: Option<Box<str>>,
     generation_info: Option<GenerationInfo>,
+    /// The revision at which the message entered its state.
+    pub entered: Revision,
     /// The pagination cursor that continues after this message.
     pub position: Vec<u8>,
 }
@@ -381,8 +383,36 @@ pub(super) fn message_handle(
 
     let place = body.item.as_ref().and_then(|arrival| generation_info(view, keys, arrival));
     let waiting_for = waiting_for::waiting_for(view, keys, &body, &status);
+    let entered = state_key(view, keys, id, &body, &status).and_then(|key| view.get(&key));
+    let entered = entered.map_or(id.revision, |record| record.create_revision);
     drop(body);
-    Some(MessageHandle { id, record, status, waiting_for, history, owner, generation_info: place, position })
+    Some(MessageHandle {
+        id,
+        record,
+        status,
+        waiting_for,
+        history,
+        owner,
+        generation_info: place,
+        entered,
+        position,
+    })
+}
+
+fn state_key(
+    view: View<'_>,
+    keys: &QueueKeys,
+    id: MessageId,
+    body: &MessageBody<'_>,
+    status: &MessageStatus,
+) -> Option<Key> {
+    let position = || groups::position_if_ready(view, keys, id, body);
+    Some(match status {
+        MessageStatus::Ready | MessageStatus::Held => keys.ready(position()),
+        MessageStatus::Blocked => keys.blocked(body.group?, position()),
+        MessageStatus::Delayed { .. } => keys.delayed(id),
+        MessageStatus::InFlight { .. } => keys.in_flight(id),
+    })
 }
 
 impl MessageHandle {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_store::auth::{Denial, NameSet, Verb};
-use coracle_store::{Key, Principal, Purpose, Record, Rejection as StoreRejection, Txn, View};
+use coracle_store::{FeatureLevel, Key, Principal, Purpose, Record, Rejection as StoreRejection, Txn, View};
 
 use super::barrier::ItemOutcome;
 use super::barrier::rerun::ItemBinding;
@@ -11,8 +11,8 @@ use super::keys::MessageId;
 use super::state::MessageBody;
 use super::txn::{NewMessage, QueueTxn};
 use super::{
-    DEAD_LETTER_SUFFIX, DeadLetterOrigin, Kind, MAX_MESSAGES_PER_ENTRY, MAX_REDRIVE_IDS, Outcome, Rejection,
-    SkipReason, SkippedMessage, check_queue, decoded, groups, legacy, read,
+    DEAD_LETTER_SUFFIX, DeadLetterOrigin, Kind, MAX_MESSAGES_PER_ENTRY, Outcome, Rejection, SkipReason,
+    SkippedMessage, check_queue, decoded, groups, legacy, read,
 };
 use crate::{EventCause, check_bounds};
 
@@ -45,9 +45,16 @@ struct RedrivenMessage {
 }
 
 /// Returns `queue` if it is a dead-letter queue or has none, and otherwise the name of its dead-letter queue.
-pub(crate) fn dead_letter_source(view: View<'_>, queue: &str) -> String {
+#[must_use]
+pub fn dead_letter_source(view: View<'_>, queue: &str) -> String {
     let of_it = || read::dead_letter(&read::config(view, &super::QueueKeys::new(queue), queue), queue);
     (!queue.ends_with(DEAD_LETTER_SUFFIX)).then(of_it).flatten().unwrap_or_else(|| queue.to_owned())
+}
+
+/// Returns the most IDs that one operation can list.
+#[must_use]
+pub fn max_ids(level: FeatureLevel) -> usize {
+    if level.takes_message_ids() { MAX_MESSAGES_PER_ENTRY } else { 100 }
 }
 
 /// Moves one batch of dead letters. `queue` is either the dead-letter queue or the queue that it belongs to.
@@ -90,7 +97,7 @@ pub(super) fn redrive_ids(
     }
     check_queue(queue)?;
     to.map_or(Ok(()), check_queue)?;
-    check_bounds("id", ids.len(), 1, MAX_REDRIVE_IDS)?;
+    check_bounds("id", ids.len(), 1, max_ids(txn.level()))?;
 
     let source = source_for(txn.view(), queue, to)?;
     let queue_txn = QueueTxn::open(txn, &source);
@@ -99,7 +106,7 @@ pub(super) fn redrive_ids(
     let mut skipped = Vec::new();
     let mut bytes = 0;
     for &id in ids {
-        if bytes >= MAX_MOVED_BYTES {
+        if found.len() == MAX_MOVED || bytes >= MAX_MOVED_BYTES {
             break;
         }
         // A repeated ID must not copy the message.

@@ -1,7 +1,7 @@
 //! Reads and writes the keys of a schedule, and keeps the index of due times in step with them.
 
 use coracle_store::auth::{NameSet, RequiredPermission, Verb};
-use coracle_store::{Cause, ContentType, Key, Millis, Record, Revision, Selection, Timestamp, Txn, View};
+use coracle_store::{Cause, ContentType, Key, Record, Revision, Selection, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::{Definition, RESOURCE_TYPE, Run, RunState, Target, Totals};
@@ -104,14 +104,10 @@ impl Definition {
         self.starting_deadline.is_some() || self.max_attempts.is_some() || self.priority.is_some()
     }
 
-    /// Returns a due time plus its jitter. The result is part of the log format, so the hash is written out here.
+    /// Returns a due time plus its jitter.
     #[must_use]
     pub fn fires_at(&self, name: &str, due: Timestamp) -> Timestamp {
-        const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-        const FNV_PRIME: u64 = 0x0100_0000_01b3;
-        let bytes = name.bytes().chain(due.0.to_le_bytes());
-        let hash = bytes.fold(FNV_OFFSET, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME));
-        due.after(Millis((hash ^ hash >> 32).checked_rem(self.jitter.0).unwrap_or(0)))
+        due.after(crate::shared::jitter::jitter(name.bytes().chain(due.0.to_le_bytes()), self.jitter))
     }
 }
 

@@ -8,7 +8,7 @@ use minicbor::Decode;
 use super::delivery::DeadLetterInfo;
 use super::log::{self, MESSAGE, TopicHandle, TopicState, decoded};
 use super::position::{MessagePosition, PublishId};
-use super::{Message, RESOURCE_TYPE, Retention, subject, subscription};
+use super::{Message, RESOURCE_TYPE, Retention, interests, subject, subject_index, subscription};
 use crate::shared::names;
 
 /// A message with its topic and position.
@@ -53,6 +53,8 @@ pub struct TopicDetails {
     /// The seq and publish time of the oldest retained message.
     pub first: Option<(u64, Timestamp)>,
     pub subscriptions: u64,
+    /// The number of subscriptions to the patterns that match the topic.
+    pub pattern_subscriptions: u64,
 }
 
 /// The fields of a message that can be decoded without copying its body.
@@ -362,7 +364,19 @@ pub fn read(view: View<'_>, subject: &str) -> Option<TopicDetails> {
         retention: topic.retention(view),
         first,
         subscriptions,
+        pattern_subscriptions: if subject::is_pattern(subject) {
+            0
+        } else {
+            pattern_subscriptions(view, subject)
+        },
     })
+}
+
+fn pattern_subscriptions(view: View<'_>, topic: &str) -> u64 {
+    let all = Key::new(RESOURCE_TYPE, &[]);
+    let subjects = subject_index::covering(view, &all, topic).into_iter();
+    let subjects = subjects.map(|key| interests::subject_of(&all, &key));
+    subjects.filter(|subject| subject != topic).map(|pattern| subscription::count(view, &pattern)).sum()
 }
 
 /// Lists up to `limit` topics, and patterns with subscriptions, that start with `prefix` and sort after `after`.

@@ -300,6 +300,7 @@ settings! {
         log_format: LogFormat = "pretty" "FORMAT" "Format of log lines: pretty or json";
         log_level: String = "info" "FILTER" "Log level: error, warn, info or debug (which logs every request), or a filter such as info,openraft=debug" => validation::log_level;
         public_metrics: bool = "false" "" "Serve /metrics on the client ports also to requests without an Authorization header, as etcd does. With authentication enabled, they get no names of queues or topics";
+        metrics_token_file: Option<PathBuf> = "" "FILE" "File with a bearer token for Prometheus. With authentication enabled, the ports of --metrics-listen show the names of queues, topics and subscriptions only to a scrape that has this token. It allows nothing else [default: none]";
         metrics_queues: usize = "100" "N" "Number of queues, of topics and of subscriptions that /metrics reports by name. 0 reports no names";
         attention_after: Span = "5m" "DURATION" "Time for which work may make no progress before the console, `coracle summary` and the alerts report it. A backlog that is being consumed may be three times as old. Use the same value on all nodes" => validation::positive;
         otlp: Option<String> = "" "URL" "URL of an OpenTelemetry collector that receives a span for each request, over OTLP/HTTP (usually port 4318) [default: none]" => otlp::url;

@@ -8,6 +8,7 @@ mod node;
 mod process;
 mod prometheus_text;
 mod samples;
+pub mod scraper;
 
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -175,6 +175,7 @@ pub fn event_details(event: &EventInfo) -> Vec<String> {
         ("from_queue", text(&origin.queue)),
         ("from_id", text(&origin.id)),
         ("group", text(&origin.group)),
+        ("dedup_id", text(&origin.dedup_id)),
     ];
     fields.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?))).collect()
 }

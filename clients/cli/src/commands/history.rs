@@ -22,7 +22,7 @@ The history covers 24 hours or 2GiB by default, whichever is less; see --history
 pub struct HistoryArgs {
     #[command(flatten)]
     objects: ObjectFilterArgs,
-    /// Message, instance, member or subscription whose events to include
+    /// Message, instance, member or subscription whose events to include, or the group or deduplication ID of messages
     #[arg(long, value_name = "ITEM")]
     item: Option<String>,
     /// Operations to include, separated by commas, such as acquired or broken [default: all]

@@ -42,6 +42,13 @@ impl Dismissal {
         Self::new(family, &[("unlisted", "true")])
     }
 
+    /// Dismisses nothing if more than `messages` are lost by now. This does not apply to a prefix.
+    #[must_use]
+    pub fn lost(mut self, messages: u64) -> Self {
+        self.parameters.push(("lost", messages.to_string()));
+        self
+    }
+
     fn new(family: &str, parameters: &[(&'static str, &str)]) -> Self {
         let parameters = parameters.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         Self { family: family.to_owned(), parameters }

@@ -290,7 +290,8 @@ class Worker<M extends Message> {
     if (isOutOfSpace(error)) return job.nack({ reason: messageOf(error), delay: 5000, count: false });
     const settings = await this.#inbox.settings({ signal }, true).catch(() => undefined);
     // Without a delay, a message that keeps failing would use up all its deliveries at once.
-    const delay = settings?.hasRetry ? undefined : Math.min(1000 * 2 ** (job.attempt - 1), 60_000);
+    const longest = Math.min(1000 * 2 ** (job.attempt - 1), 60_000);
+    const delay = settings?.hasRetry ? undefined : Math.ceil(longest * (1 - Math.random() / 3));
     await job.nack({ reason: messageOf(error), delay });
   }
 

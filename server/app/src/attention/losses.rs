@@ -2,18 +2,29 @@
 
 use coracle_api::{AttentionItem, Severity};
 use coracle_recipes::losses::{self, Dismiss, Family, Overflow, Scope};
-use coracle_store::View;
+use coracle_store::{Store, View};
 
 use super::{Kind, noun, quantity};
 use crate::calendar::instant;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
-/// Dismisses problems, in as many log entries as needed. Returns their number.
+/// Dismisses problems, in as many log entries as needed. Returns their number. A problem stays if it has more than
+/// `lost` lost messages.
 ///
 /// # Errors
 /// A write fails. Some problems may already be dismissed.
-pub async fn dismiss(app: &App, caller: &Caller, scope: Scope) -> Result<AppReply<u64>, ApiError> {
+pub async fn dismiss(
+    app: &App,
+    caller: &Caller,
+    scope: Scope,
+    lost: Option<u64>,
+) -> Result<AppReply<u64>, ApiError> {
+    let scope = match lost {
+        Some(most) if app.node.read(Store::level).bounds_dismissals() => Scope::UpTo(scope.into(), most),
+        _ => scope,
+    };
+
     let mut count = 0;
     let mut part = 0;
     let mut replayed = false;
@@ -51,12 +62,18 @@ pub(crate) fn overflow(view: View<'_>, family: &str) -> Option<AttentionItem> {
     }
     item.family = Some(family.to_owned());
     item.since = Some(instant(loss.since));
-    Some(dismissible(item, Some(loss.messages).filter(|count| *count > 0), &command("dismiss --unlisted")))
+    let lost = Some(loss.messages).filter(|count| *count > 0);
+    Some(dismissible(item, lost, |words| command(&format!("{words} --unlisted"))))
 }
 
-/// Marks a problem as one that `command` dismisses.
-pub(super) fn dismissible(mut item: AttentionItem, lost: Option<u64>, command: &str) -> AttentionItem {
-    item.message = format!("{} Dismiss this with {command}.", item.message);
+/// Marks a problem as one that an operator dismisses. `command` completes the words that do so.
+pub(super) fn dismissible(
+    mut item: AttentionItem,
+    lost: Option<u64>,
+    command: impl Fn(&str) -> String,
+) -> AttentionItem {
+    let words = format!("dismiss{}", lost.map_or_default(|count| format!(" --lost={count}")));
+    item.message = format!("{} Dismiss this with {}.", item.message, command(&words));
     item.lost = lost;
     item.dismissible = Some(true);
     item

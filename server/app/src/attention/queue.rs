@@ -156,7 +156,7 @@ impl Queue<'_> {
         let Loss { messages, since } = losses::read(self.view, &Object::Queue(subject.name.into()))?;
         let text = format!("has lost {} that nothing had consumed. {remedy}.", quantity(messages, "message"));
         let problem = subject.problem(Kind::DroppedMessages, Some(since), &text);
-        Some(dismissible(problem, Some(messages), &subject.command("dismiss")))
+        Some(dismissible(problem, Some(messages), |words| subject.command(words)))
     }
 
     /// The messages in `NAME.dead` are normally reported for the queue `NAME`. They are reported for `NAME.dead` itself

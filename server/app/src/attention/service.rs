@@ -72,5 +72,5 @@ fn without_instances(view: View<'_>, subject: Subject<'_>) -> Option<AttentionIt
 
     let text = "has no instance, because its last one expired, failed or ended in a restore. Start one.";
     let problem = subject.problem(Kind::NoHealthyInstance, Some(loss?.since), text);
-    Some(dismissible(problem, None, &subject.command("dismiss")))
+    Some(dismissible(problem, None, |words| subject.command(words)))
 }

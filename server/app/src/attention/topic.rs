@@ -222,8 +222,9 @@ fn lost_messages(
     let mut problem = subject.problem(Kind::DroppedMessages, since, &text);
     problem.subscription = Some(name.name.to_string());
 
-    let command = subject.command(&format!("dismiss --subscription={}", shell_word(&name.name)));
-    Some(dismissible(problem, Some(count).filter(|count| *count > 0), &command))
+    let command =
+        |words: &str| subject.command(&format!("{words} --subscription={}", shell_word(&name.name)));
+    Some(dismissible(problem, Some(count).filter(|count| *count > 0), command))
 }
 
 /// A subscription's count of dead letters never decreases, so they count only until their topic is empty or deleted.

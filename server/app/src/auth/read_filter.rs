@@ -34,6 +34,11 @@ impl ReadFilter {
     }
 
     #[must_use]
+    pub fn everything() -> Self {
+        Self::new(Principal::anonymous(None), None)
+    }
+
+    #[must_use]
     pub fn allows_queue(&self, name: &str) -> bool {
         self.allows_names(|| Some(recipes::auth::object(recipes::queue::RESOURCE_TYPE, name)))
     }

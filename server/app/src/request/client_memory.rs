@@ -29,7 +29,8 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    pub const ALL: [Self; 5] = [Self::Connections, Self::Requests, Self::Uploads, Self::Responses, Self::Renewals];
+    pub const ALL: [Self; 5] =
+        [Self::Connections, Self::Requests, Self::Uploads, Self::Responses, Self::Renewals];
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -164,7 +165,8 @@ mod tests {
     fn memory() -> Arc<ClientMemory> {
         let mut budget = MemoryBudget::of(None);
         budget.ceiling = 1000;
-        budget.clients = ClientShares { connections: 100, requests: 100, uploads: 100, responses: 100, renewals: 0 };
+        budget.clients =
+            ClientShares { connections: 100, requests: 100, uploads: 100, responses: 100, renewals: 0 };
         ClientMemory::new(&budget)
     }
 

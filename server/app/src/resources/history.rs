@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use coracle_api::ErrorCode;
 use coracle_recipes as recipes;
+use coracle_recipes::queue::{self, MessageOrigin};
 use coracle_store::{
     Cause, Change, Event, HistoryError, Principal, Record, ResourceType, Revision, Selection, Session, Store,
     Timestamp,
@@ -34,7 +35,7 @@ const BATCH: usize = 256;
 /// Which past events to list.
 pub struct HistoryQuery {
     pub filter: ResourceFilter,
-    /// The message, instance, member or subscription.
+    /// The message, instance, member or subscription. A message also matches by its group or dedup ID.
     pub item: Option<String>,
     /// The accepted operations. Empty accepts all.
     pub ops: Vec<&'static str>,
@@ -234,7 +235,11 @@ impl HistoryQuery {
                 None => return false,
             },
         };
-        (self.ops.is_empty() || self.ops.contains(&op)) && (self.item.is_none() || self.item == item)
+        let is_named = |origin: MessageOrigin| {
+            [origin.group.as_deref(), origin.dedup_id.as_deref()].contains(&self.item.as_deref())
+        };
+        (self.ops.is_empty() || self.ops.contains(&op))
+            && (self.item.is_none() || self.item == item || queue::event_origin(event).is_some_and(is_named))
     }
 }
 

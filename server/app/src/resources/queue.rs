@@ -1,12 +1,12 @@
 //! Work queues, whose messages are processed once and in order, and barrier queues, whose items are released together.
 
 mod admin;
+mod bulk;
 mod consume;
 mod generation;
 mod item;
 mod messages;
 pub mod receive;
-mod redrive;
 mod search;
 mod sources;
 
@@ -25,8 +25,11 @@ use crate::wait::wakeup::WaiterWatches;
 use crate::{ApiError, App, Caller};
 
 pub use admin::{
-    GenerationControlled, QueueConfigured, change_flow, configure, control, delete, expedite, own_burst,
-    pause, purge, transfer,
+    GenerationControlled, QueueConfigured, change_flow, configure, control, delete, own_burst, pause, purge,
+    transfer,
+};
+pub use bulk::{
+    Redriven, Selected, dead_letter_source, expedite, expedite_one, purge_selected, redrive, redrive_ids,
 };
 pub use consume::{ConsumeRequest, QueueConsumer, consume};
 pub use generation::{Batches, ReleasedGeneration, is_broadcast, not_broadcast_error, read_generation};
@@ -37,8 +40,7 @@ pub use item::{
 pub use messages::{MessageRead, MessageSelector, dead_letters, read_message};
 pub(crate) use receive::KeptPositions;
 pub use receive::{QueueReceived, ReceiveRequest, receive};
-pub use redrive::{RedriveRequest, Redriven, redrive, redrive_ids};
-pub use search::{MessageFilter, SearchEnd};
+pub use search::{MessageFilter, SearchEnd, waiting_for};
 pub use sources::sources;
 
 /// A queue as clients see it.

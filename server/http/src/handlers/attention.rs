@@ -97,16 +97,22 @@ params! { struct DismissParams {
     prefix: Option<String>,
     /// Dismiss the problem `unlisted_losses`.
     unlisted: bool,
+    /// The number of lost messages that you have seen. If there are more by now, nothing is dismissed. Not for `prefix`.
+    lost: Option<u64> = number(0, 1 << 53).example("12"),
 }}
 
 async fn dismiss(
     QueryParams(params): QueryParams<DismissParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
-    let DismissParams { family: word, name, subscription, prefix, unlisted } = params;
+    let DismissParams { family: word, name, subscription, prefix, unlisted, lost } = params;
     let family = Family::named(word).ok_or_else(|| bad_query("family", "has no problems to dismiss"))?;
     if subscription.is_some() && (family != Family::Topics || name.is_none()) {
         return Err(bad_query("subscription", "requires family=topics and name"));
+    }
+
+    if lost.is_some() && prefix.is_some() {
+        return Err(bad_query("lost", "cannot be combined with prefix"));
     }
 
     let scope = match (name, prefix, unlisted) {
@@ -117,7 +123,7 @@ async fn dismiss(
         (None, None, true) => Scope::Overflow(family),
         _ => return Err(bad_query("name", "give exactly one of name, prefix and unlisted")),
     };
-    Ok(Reply::deleted(&losses::dismiss(&call.state, &caller, scope).await?))
+    Ok(Reply::deleted(&losses::dismiss(&call.state, &caller, scope, lost).await?))
 }
 
 fn listed_object(family: Family, name: Box<str>, subscription: Option<String>) -> HandlerResult<Listed> {

@@ -2,13 +2,14 @@
 
 pub mod body;
 pub mod bounds;
+mod bulk;
 pub mod config;
 pub mod delivered;
 pub mod flow;
 mod messages;
 pub mod receipt;
 pub mod receive;
-pub mod redrive;
+mod selector;
 pub mod send;
 
 use coracle_api::ErrorCode::{
@@ -33,7 +34,7 @@ pub fn group() -> RouteGroup {
     RouteGroup::new(
         "Queues",
         description,
-        &[routes, messages::routes, send::routes, receive::routes, receipt::routes, redrive::routes],
+        &[routes, messages::routes, send::routes, receive::routes, receipt::routes, bulk::routes],
     )
     .of_recipe("queues")
 }
@@ -73,14 +74,6 @@ fn routes() -> Routes {
             .summary("Delete a queue with all its messages.")
             .audited(Audit::InFile)
             .problems(&[QueueNotFound, QueueNotEmpty]),
-        Endpoint::post("/v1/queues/{name}/purge", purge, Object(Verb::Purge))
-            .summary("Delete the waiting messages that were sent before this request.")
-            .audited(Audit::InFile)
-            .urgency(Urgency::Exempt),
-        Endpoint::post("/v1/queues/{name}/expedite", expedite, Object(Verb::Write))
-            .summary("End the delay or retry backoff of waiting messages.")
-            .description("Each keeps its ID, its deliveries and its position in its group.")
-            .audited(Audit::InFile),
         Endpoint::post("/v1/queues/{name}/open", open, Object(Verb::Read))
             .summary("Resume delivery, or signal or release the filling generation of a barrier queue.")
             .audited(Audit::InFile)
@@ -168,35 +161,6 @@ async fn delete(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
-}
-
-params! { struct PurgeParams {
-    /// Also delete messages that are in flight.
-    in_flight: bool,
-}}
-
-async fn purge(
-    PathParams(name): PathParams<String>,
-    QueryParams(params): QueryParams<PurgeParams>,
-    Write(call, caller, ()): Write,
-) -> ApiResult<wire::RedriveResult> {
-    let done = app::purge(&call.state, caller, &name, params.in_flight).await?;
-    Ok(Reply::written(&done, &body::count(done.outcome, done.revision)))
-}
-
-params! { struct ExpediteParams {
-    /// Expedite only this message. If it is not delayed, `count` is 0.
-    id: Option<String> = messages::MESSAGE_ID,
-}}
-
-async fn expedite(
-    PathParams(name): PathParams<String>,
-    QueryParams(params): QueryParams<ExpediteParams>,
-    Write(call, caller, ()): Write,
-) -> ApiResult<wire::RedriveResult> {
-    let id = params.id.as_deref().map(messages::parse_id).transpose()?;
-    let done = app::expedite(&call.state, caller, &name, id).await?;
-    Ok(Reply::written(&done, &body::count(done.outcome, done.revision)))
 }
 
 params! { struct TransferParams {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
-use coracle_app::auth::{ClientIdentity, ReadFilter};
+use coracle_app::auth::ClientIdentity;
 use coracle_app::cluster::health;
 use coracle_host::file_limit::MAX_METRICS_CONNECTIONS;
 use coracle_raft::transport::tls::Acceptor;
@@ -24,6 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::handlers::operations::{self, CheckParams, TEXT, plain};
 use crate::listener::accept::HEAD_BYTES;
 use crate::message::{Incoming, IncomingRequest};
+use crate::metrics::scraper;
 use crate::request::query::QueryString;
 
 use crate::response::problem::HandlerResult;
@@ -122,7 +123,12 @@ async fn handle(request: IncomingRequest, state: Option<HttpState>) -> HandlerRe
         ("/livez", Some(state)) => Ok(params()?.report(health::liveness(&state), &[])),
         ("/readyz", Some(state)) => operations::ready(&state, &params()?, state.deadline()).await,
         ("/metrics", Some(state)) => {
-            operations::metrics_response(&state, request.headers(), &ReadFilter::for_anonymous(&state)).await
+            operations::metrics_response(
+                &state,
+                request.headers(),
+                &scraper::read_filter(&state, request.headers()),
+            )
+            .await
         }
         (_, Some(state)) => Ok(etcd_check(&state, request).await),
         ("/livez", None) => Ok(params()?.report(vec![("stopped", None)], &[])),

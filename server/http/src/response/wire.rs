@@ -21,11 +21,12 @@ pub fn traceparent(trace: Trace) -> String {
     api::TraceParent::from_bytes(trace.0).to_string()
 }
 
-pub fn message_origin(MessageOrigin { topic, queue, group }: MessageOrigin) -> api::MessageOrigin {
+pub fn message_origin(MessageOrigin { topic, queue, group, dedup_id }: MessageOrigin) -> api::MessageOrigin {
     let mut origin = api::MessageOrigin::default();
     (origin.topic, origin.seq) = topic.map(|(topic, seq)| (topic.into(), seq)).unzip();
     (origin.queue, origin.id) = queue.map(|(queue, id)| (queue.into(), id.to_string())).unzip();
     origin.group = group.map(Into::into);
+    origin.dedup_id = dedup_id.map(Into::into);
     origin
 }
 

@@ -25,7 +25,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         kind: rng.pick(&[Kind::Fifo, Kind::Priority]),
         visibility: Millis(rng.draw(1000..=2000)),
         max_deliveries: rng.pick(&[0, 2, 3]),
-        retry: rng.chance(0.4).then_some(Backoff { min: Millis(100), max: Millis(300), factor: 2 }),
+        // Equal bounds leave no room for jitter, so the model knows the delay.
+        retry: rng.chance(0.4).then_some(Backoff { min: Millis(200), max: Millis(200), factor: 2 }),
         max_length: rng.pick(&[None, None, Some(4), Some(10)]),
         overflow: rng.pick(&[Overflow::Reject, Overflow::DropOldest]),
         dedup_window: Millis(rng.draw(1000..=5000)),
@@ -105,7 +106,7 @@ async fn operate(load_context: &LoadContext, client: &Client, queue: Queue) -> V
             }
         } else if rng.chance(0.02) {
             let in_flight = rng.chance(0.5);
-            let purge = async move |app, caller| app::purge(&app, caller, NAME, in_flight).await;
+            let purge = async move |app, caller| app::purge(&app, caller, NAME, None, in_flight).await;
             attempt(client, NAME, format!("purge in_flight={in_flight}"), AT_ONCE, purge).await;
         }
         rng.sleep_millis(100..=1000).await;

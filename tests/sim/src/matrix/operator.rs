@@ -101,7 +101,7 @@ pub async fn break_generation(scene: &Scene) {
 
 pub async fn purge(scene: &Scene) {
     queues::expect_removal(scene).await;
-    let request = async |app, caller| Ok(queue::purge(&app, caller, QUEUE, true).await?.outcome);
+    let request = async |app, caller| Ok(queue::purge(&app, caller, QUEUE, None, true).await?.outcome);
     let purged = scene.must("purge", request).await;
     scene.ledger().book(QUEUE).record_removed(purged);
 }

@@ -3,10 +3,11 @@
 use coracle_client::Dismissal;
 
 use crate::support::connection::Connection;
-use crate::support::exit::Failure;
+use crate::support::exit::{CONDITION_FAILED, Failure};
 
 #[derive(Debug, clap::Args)]
-#[group(required = true, multiple = false)]
+#[group(skip)]
+#[command(group(clap::ArgGroup::new("problems").required(true).args(["name", "prefix", "unlisted"])))]
 pub struct DismissArgs {
     /// Name whose problem is dismissed
     name: Option<String>,
@@ -16,6 +17,9 @@ pub struct DismissArgs {
     /// Dismiss the losses for which the list had no space
     #[arg(long)]
     unlisted: bool,
+    /// Number of lost messages that you have seen. If more are lost by now, nothing is dismissed
+    #[arg(long, value_name = "N", conflicts_with = "prefix")]
+    lost: Option<u64>,
 }
 
 impl DismissArgs {
@@ -26,16 +30,25 @@ impl DismissArgs {
         family: &str,
         named: impl FnOnce(&str) -> Result<Dismissal, Failure>,
     ) -> Result<(), Failure> {
-        let dismissal = match (&self.name, &self.prefix) {
+        let mut dismissal = match (&self.name, &self.prefix) {
             (Some(name), _) => named(name)?,
             (None, Some(prefix)) => Dismissal::prefix(family, prefix),
             (None, None) => Dismissal::unlisted(family),
         };
 
+        if let Some(lost) = self.lost {
+            dismissal = dismissal.lost(lost);
+        }
+
         let done = connection.client()?.cluster().dismiss(&dismissal).await?;
+        connection.output().item(&done, &[("dismissed", done.deleted.to_string())])?;
+        if done.deleted == 0 && self.lost.is_some() {
+            let why = "the problem has ended, or more messages were lost meanwhile; see `coracle summary`";
+            return Err(Failure::Coded(CONDITION_FAILED, why.to_owned()));
+        }
         if done.deleted == 0 {
             report!("coracle: there was no such problem to dismiss; `coracle summary` lists the problems");
         }
-        connection.output().item(&done, &[("dismissed", done.deleted.to_string())])
+        Ok(())
     }
 }

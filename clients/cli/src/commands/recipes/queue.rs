@@ -1,21 +1,23 @@
 //! The `queue` command, which sends, receives and acknowledges messages, and manages queues. The commands that only
-//! read are in the `inspect` submodule, and `queue work` is in `worker`. The other submodules have one command each.
+//! read are in the `inspect` submodule, and `queue work` is in `worker`. `bulk` has those that act on many messages.
 
+mod bulk;
 mod cancel;
 mod config;
 mod inspect;
 mod receive;
 mod report;
+mod selector;
 pub(super) mod worker;
 
 use clap::Subcommand;
-use coracle_client::api::queue::{OnBreak, Send, SkipReason};
+use coracle_client::api::queue::{OnBreak, Send};
 use coracle_client::api::{ReceiptResults, Span, Value};
 use coracle_client::{Dismissal, Fence, Nack, SendMessage};
 
 use super::dismiss::DismissArgs;
 use crate::support::connection::Connection;
-use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND};
+use crate::support::exit::Failure;
 use crate::support::lines;
 use crate::support::list_args::AttentionListArgs;
 use crate::support::value_arg::{ValueArg, parse_header, parse_headers};
@@ -88,42 +90,24 @@ pub enum QueueCommand {
         after_help = "Examples:\n  coracle queue dismiss mail\n  coracle queue dismiss --prefix reply-"
     )]
     Dismiss(DismissArgs),
-    /// Remove all messages that are not in flight
-    #[command(after_help = "Example:\n  coracle queue purge mail")]
-    Purge {
-        /// Name of the queue
-        queue: String,
-    },
-    /// Requeue dead letters
+    /// Remove all or the selected messages, except those in flight
+    #[command(
+        after_help = "Examples:\n  coracle queue purge mail\n  coracle queue purge mail --group ann --dry-run"
+    )]
+    Purge(bulk::PurgeArgs),
+    /// Requeue all or the selected dead letters
     #[command(
         after_help = "Examples:\n  coracle queue redrive mail.dead\n  coracle queue redrive mail.dead --to mail2\n  \
-                      coracle queue redrive mail --id 812-0 --id 815-0"
+                      coracle queue redrive mail --group ann\n  coracle queue redrive mail --id 812-0 --id 815-0"
     )]
-    Redrive {
-        /// Name of the queue
-        queue: String,
-        /// Queue to move the messages to [default: the queue in which they failed]
-        #[arg(long, value_name = "QUEUE")]
-        to: Option<String>,
-        /// ID of a dead letter to move, from `peek --state dead`; can be repeated [default: all dead letters]
-        #[arg(long = "id", value_name = "ID")]
-        ids: Vec<String>,
-    },
-    /// End the delay or retry backoff of one message or of all messages, so that they can run now
+    Redrive(bulk::RedriveArgs),
+    /// End the delay or retry backoff of messages, so that they can run now
     #[command(
         visible_alias = "run-now",
-        after_help = "Examples:\n  coracle queue expedite mail 812-0\n  coracle queue expedite mail --all"
+        after_help = "Examples:\n  coracle queue expedite mail 812-0\n  coracle queue expedite mail --waiting-for retry\n  \
+                      coracle queue expedite mail --all"
     )]
-    Expedite {
-        /// Name of the queue
-        queue: String,
-        /// ID of the message, from `peek --state delayed`
-        #[arg(required_unless_present = "all")]
-        id: Option<String>,
-        /// Expedite all delayed messages, including those that were sent with --delay
-        #[arg(long, conflicts_with = "id")]
-        all: bool,
-    },
+    Expedite(bulk::ExpediteArgs),
     /// Stop delivering messages until `queue resume`
     #[command(after_help = "Example:\n  coracle queue pause mail")]
     Pause {
@@ -319,18 +303,9 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
         QueueCommand::Dismiss(args) => {
             args.run(connection, "queues", |name| Ok(Dismissal::queue(name))).await
         }
-        QueueCommand::Purge { queue } => {
-            let done = named(&queue)?.purge().await?;
-            output.item(&done, &[("purged", done.count.to_string())])
-        }
-        QueueCommand::Redrive { queue, to, ids } if !ids.is_empty() => {
-            redrive_ids(connection, &queue, &ids, to.as_deref()).await
-        }
-        QueueCommand::Redrive { queue, to, .. } => {
-            let done = named(&queue)?.redrive(to.as_deref()).await?;
-            output.item(&done, &[("redriven", done.count.to_string())])
-        }
-        QueueCommand::Expedite { queue, id, .. } => expedite(connection, &queue, id.as_deref()).await,
+        QueueCommand::Purge(args) => bulk::purge(connection, args).await,
+        QueueCommand::Redrive(args) => bulk::redrive(connection, args).await,
+        QueueCommand::Expedite(args) => bulk::expedite(connection, args).await,
         QueueCommand::Pause { queue } => print_control_result(connection, named(&queue)?.close().await?),
         QueueCommand::Resume { queue } => print_control_result(connection, named(&queue)?.open().await?),
         QueueCommand::Open { queue, now, signal, guard } => {
@@ -406,51 +381,6 @@ fn apply_if_some<B, T>(builder: B, given: Option<T>, apply: fn(B, T) -> B) -> B 
         Some(given) => apply(builder, given),
         None => builder,
     }
-}
-
-/// Redrives the given dead letters, and fails if any of them was not moved.
-async fn redrive_ids(
-    connection: &Connection,
-    queue: &str,
-    ids: &[String],
-    to: Option<&str>,
-) -> Result<(), Failure> {
-    let done = connection.client()?.queue(queue).redrive_ids(ids, to).await?;
-    connection.output().item(&done, &[("redriven", done.count.to_string())])?;
-
-    for skipped in &done.skipped {
-        let why = match skipped.reason {
-            SkipReason::NotFound => "there is no such dead letter; `queue peek --state dead` lists their IDs",
-            SkipReason::NotReady => "it is not ready in the dead-letter queue; try again later",
-            SkipReason::NoOrigin => "it was sent directly to the dead-letter queue; add --to",
-            _ => "the server gave an unknown reason; upgrade this program",
-        };
-        report!("coracle: a message was not redriven: {why} id={}", skipped.id);
-    }
-
-    match done.skipped.first() {
-        None => Ok(()),
-        Some(first) if first.reason == SkipReason::NotFound => Err(Failure::Exit(NOT_FOUND)),
-        Some(_) => Err(Failure::Exit(CONDITION_FAILED)),
-    }
-}
-
-/// Expedites the message `id`, and fails if it is not delayed. Without an ID, it expedites all.
-async fn expedite(connection: &Connection, queue: &str, id: Option<&str>) -> Result<(), Failure> {
-    let queue = connection.client()?.queue(queue);
-    let done = match id {
-        Some(id) => queue.expedite(id).await?,
-        None => queue.expedite_all().await?,
-    };
-    connection.output().item(&done, &[("expedited", done.count.to_string())])?;
-
-    if let Some(id) = id.filter(|_| done.count == 0) {
-        report!(
-            "coracle: no delayed message has this ID; `queue peek` shows what a message waits for id={id}"
-        );
-        return Err(Failure::Exit(NOT_FOUND));
-    }
-    Ok(())
 }
 
 /// Prints the outcome of an `ack` or `nack` for each receipt.

@@ -186,7 +186,7 @@ pub async fn run(connection: &Connection, topic: TopicCommand) -> Result<(), Fai
                     topic.messages.to_string(),
                     topic.bytes.to_string(),
                     topic.last_seq.to_string(),
-                    topic.subscriptions.to_string(),
+                    all_subscriptions(topic),
                 ]
             })
             .await
@@ -344,6 +344,11 @@ fn describe_limit<T: Default + PartialEq + ToString>(limit: Option<T>, default: 
     }
 }
 
+/// Counts the topic's own subscriptions, and those of the patterns that match it.
+fn all_subscriptions(topic: &TopicInfo) -> String {
+    (topic.subscriptions + topic.pattern_subscriptions.unwrap_or(0)).to_string()
+}
+
 fn print_topic(connection: &Connection, topic: &TopicInfo) -> Result<(), Failure> {
     let mut fields = vec![
         ("topic", readable(topic.name.as_bytes())),
@@ -353,7 +358,7 @@ fn print_topic(connection: &Connection, topic: &TopicInfo) -> Result<(), Failure
     ];
     fields.extend(topic.first_seq.map(|seq| ("first seq", seq.to_string())));
     fields.extend(topic.first_time.map(|time| ("oldest", time.to_string())));
-    fields.push(("subscriptions", topic.subscriptions.to_string()));
+    fields.push(("subscriptions", all_subscriptions(topic)));
 
     if let Some(config) = &topic.config {
         // A table of latest values has no default age.

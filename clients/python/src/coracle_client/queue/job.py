@@ -2,6 +2,7 @@
 
 import contextlib
 import copy
+import random
 import traceback
 import weakref
 from collections.abc import Mapping
@@ -45,7 +46,8 @@ async def conclude(delivery: Delivery, error: BaseException | None) -> None:
                 await inbox.source.load_settings(delivery.engine, (delivery.finished,))
             # Without a delay, a failing message would use up its deliveries at once.
             attempt = min(delivery.message.deliveries or 1, 10)
-            delay = None if inbox.source.has_retry else min(2 ** (attempt - 1), _MAX_RETRY_DELAY)
+            longest = min(2 ** (attempt - 1), _MAX_RETRY_DELAY)
+            delay = None if inbox.source.has_retry else longest * random.uniform(2 / 3, 1)
             text = traceback.format_exception_only(error)[0]
             query: dict[str, object] = {"reason": _as_reason(text), "delay": milliseconds(delay)}
             if _is_out_of_space(error):

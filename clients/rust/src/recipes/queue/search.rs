@@ -1,9 +1,10 @@
-//! Searches a queue's messages or dead letters without receiving them.
+//! Selects a queue's messages or dead letters, to list, count, purge, expedite or redrive them.
 
 use std::future::IntoFuture;
 
 use coracle_api::ResultPage;
-use coracle_api::queue::{MessageInfo, MessageState};
+use coracle_api::queue::{Count, MessageCount, MessageInfo, MessageState, WaitingFor};
+use reqwest::Method;
 
 use super::{Queue, state_name};
 use crate::Error;
@@ -13,7 +14,8 @@ use crate::kv::RequestFuture;
 /// The most messages that the server returns in one page.
 pub(super) const MAX_PAGE: u64 = 1_000;
 
-/// A search of a queue's messages. Awaiting it returns those that meet all conditions, as of one revision.
+/// A search of a queue's messages. Awaiting it returns those that meet all conditions, as of one revision. It can also
+/// count them or act on them.
 ///
 /// The server examines a bounded number of messages per request, so the search of a long queue takes several requests.
 ///
@@ -35,6 +37,8 @@ pub struct MessageSearch {
     group: Option<String>,
     dedup_id: Option<String>,
     contains: Option<String>,
+    waiting_for: Option<WaitingFor>,
+    until: Option<u64>,
     preview: Option<u64>,
     limit: u64,
 }
@@ -49,6 +53,8 @@ impl MessageSearch {
             group: None,
             dedup_id: None,
             contains: None,
+            waiting_for: None,
+            until: None,
             preview: None,
             limit: u64::MAX,
         }
@@ -84,17 +90,29 @@ impl MessageSearch {
         self
     }
 
-    /// Selects the messages that were sent with this deduplication ID. Servers before 0.1.6 reject this with
-    /// `unknown_parameter`.
+    /// Selects the messages that were sent with this deduplication ID.
     pub fn dedup_id(mut self, id: impl Into<String>) -> Self {
         self.dedup_id = Some(id.into());
         self
     }
 
-    /// Selects the messages with this text, ignoring case, in the value, an ID, the group, a header or the failure
-    /// reason.
+    /// Selects the messages with this text, ignoring case, in the value, an ID, the trace context, the group, a header or
+    /// the failure reason.
     pub fn contains(mut self, text: impl Into<String>) -> Self {
         self.contains = Some(text.into());
+        self
+    }
+
+    /// Selects the messages that wait for this.
+    pub fn waiting_for(mut self, reason: WaitingFor) -> Self {
+        self.waiting_for = Some(reason);
+        self
+    }
+
+    /// Selects the messages that were sent up to this revision. With [`MessageCount::revision`], an action affects only
+    /// the messages that were counted.
+    pub fn until(mut self, revision: u64) -> Self {
+        self.until = Some(revision);
         self
     }
 
@@ -110,15 +128,63 @@ impl MessageSearch {
         self
     }
 
-    async fn run(self) -> Result<Vec<MessageInfo>, Error> {
-        let call = ApiCall::get(self.queue.path("/messages"))
-            .query_some("state", self.state)
+    /// Counts the messages, with one request for each 10,000 that the server examines. [`MessageCount::groups`] has the
+    /// largest groups among the first 10,000.
+    pub async fn count(&self) -> Result<MessageCount, Error> {
+        let mut total = self.count_part(None).await?;
+        while let Some(cursor) = total.next_cursor.take() {
+            let part = self.count_part(Some(&cursor)).await?;
+            total.count += part.count;
+            total.in_flight += part.in_flight;
+            total.scanned += part.scanned;
+            total.next_cursor = part.next_cursor;
+        }
+        Ok(total)
+    }
+
+    /// Counts the matches among up to 10,000 messages, from the start or from the `next_cursor` of the previous part.
+    pub async fn count_part(&self, cursor: Option<&str>) -> Result<MessageCount, Error> {
+        let call = self.select(ApiCall::get(self.queue.path("/count")));
+        self.queue.client.request_json(call.query_some("cursor", cursor)).await
+    }
+
+    /// Deletes the messages, except those in flight.
+    pub async fn purge(&self) -> Result<Count, Error> {
+        self.queue.client.request_json(self.action("/purge")?).await
+    }
+
+    /// Ends the delays and retry backoffs of the messages.
+    pub async fn expedite(&self) -> Result<Count, Error> {
+        self.queue.client.request_json(self.action("/expedite")?).await
+    }
+
+    /// Moves the matching dead letters back to their original queues, or to the queue `to`.
+    pub async fn redrive(&self, to: Option<&str>) -> Result<Count, Error> {
+        self.queue.client.request_json(self.action("/redrive")?.query_some("to", to)).await
+    }
+
+    fn action(&self, path: &str) -> Result<ApiCall, Error> {
+        if self.limit != u64::MAX || self.id.is_some() {
+            return Err(Error::Invalid("a search with `limit` or `id` can only list messages".to_owned()));
+        }
+        Ok(self.select(ApiCall::write(Method::POST, self.queue.path(path))))
+    }
+
+    fn select(&self, call: ApiCall) -> ApiCall {
+        let waiting_for = self.waiting_for.map(|reason| serde_json::json!(reason));
+        call.query_some("state", self.state)
             .query_some("generation", self.generation.map(|generation| generation.to_string()))
-            .query_some("id", self.id)
-            .query_some("group", self.group)
-            .query_some("dedup_id", self.dedup_id)
-            .query_some("contains", self.contains)
-            .query_some("preview", self.preview.map(|bytes| bytes.to_string()));
+            .query_some("id", self.id.as_deref())
+            .query_some("group", self.group.as_deref())
+            .query_some("dedup_id", self.dedup_id.as_deref())
+            .query_some("contains", self.contains.as_deref())
+            .query_some("waiting_for", waiting_for.as_ref().and_then(|name| name.as_str()))
+            .query_some("until", self.until.map(|revision| revision.to_string()))
+    }
+
+    async fn run(self) -> Result<Vec<MessageInfo>, Error> {
+        let call = self.select(ApiCall::get(self.queue.path("/messages")));
+        let call = call.query_some("preview", self.preview.map(|bytes| bytes.to_string()));
 
         let mut messages = Vec::new();
         let mut cursor = None;

@@ -42,10 +42,11 @@ impl Settings {
     }
 
     /// Returns the delay after a message has failed on its nth delivery. Without any, a short fault would use up all
-    /// of its deliveries at once.
+    /// of its deliveries at once. The jitter keeps messages that failed together from returning together.
     pub fn redelivery_delay(self, deliveries: u64) -> Option<Duration> {
         let factor = 1 << deliveries.saturating_sub(1).min(10);
-        (!self.has_backoff).then(|| FIRST_DELAY.saturating_mul(factor).min(MAX_DELAY))
+        let longest = FIRST_DELAY.saturating_mul(factor).min(MAX_DELAY);
+        (!self.has_backoff).then(|| longest.mul_f64(rand::random_range(0.67..=1.0)))
     }
 }
 
@@ -210,8 +211,12 @@ mod tests {
     #[test]
     fn the_delay_doubles_up_to_a_minute_unless_the_server_has_a_backoff() {
         let settings = Settings { visibility: DEFAULT_VISIBILITY, has_backoff: false };
-        let seconds = [1, 2, 3, 7, u64::MAX].map(|nth| settings.redelivery_delay(nth).unwrap().as_secs());
-        assert_eq!(seconds, [1, 2, 4, 60, 60]);
+        for (nth, seconds) in [(1, 1), (2, 2), (3, 4), (7, 60), (u64::MAX, 60)] {
+            let longest = Duration::from_secs(seconds);
+            let delays = [(); 20].map(|()| settings.redelivery_delay(nth).unwrap());
+            assert!(delays.iter().all(|delay| (longest * 2 / 3..=longest).contains(delay)), "{delays:?}");
+            assert!(delays.iter().any(|delay| *delay != delays[0]), "{delays:?}");
+        }
         assert_eq!(Settings { has_backoff: true, ..settings }.redelivery_delay(3), None);
     }
 }

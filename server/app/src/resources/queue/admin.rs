@@ -1,8 +1,8 @@
-//! Administrative operations on queues: configure, pause, control, delete, purge, expedite and transfer.
+//! Administrative operations on queues: configure, pause, control, delete, purge and transfer.
 
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::Control;
-use coracle_recipes::queue::{self, Config, FlowChange, MessageId, Operation, Outcome, Statistics};
+use coracle_recipes::queue::{self, Config, FlowChange, Operation, Outcome, Statistics};
 use coracle_store::{FeatureLevel, Revision, SessionId};
 
 use super::{QUEUES, QueueSnapshot, moved};
@@ -168,7 +168,7 @@ pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u6
     Ok(done.map(|(deleted, _)| deleted))
 }
 
-/// Removes all messages sent before now. Messages in flight are included only with `in_flight`. Returns their number.
+/// Removes all messages sent up to `until`, or else before now. Messages in flight are included only with `in_flight`. Returns their number.
 ///
 /// # Errors
 /// The write fails (see [`App::write`]).
@@ -176,10 +176,11 @@ pub async fn purge(
     app: &App,
     caller: Caller,
     name: &str,
+    until: Option<Revision>,
     in_flight: bool,
 ) -> Result<AppReply<u64>, ApiError> {
     app.read_barrier(caller.deadline).await?;
-    let until = app.revision();
+    let until = until.unwrap_or(Revision(u64::MAX)).min(app.revision());
     let mut all = AppReply { revision: until, replayed: false, outcome: 0 };
 
     for part in 0.. {
@@ -194,39 +195,4 @@ pub async fn purge(
         }
     }
     Ok(all)
-}
-
-/// Ends the delay or backoff of the message `id`, or else of all that were sent before now. Returns their number.
-///
-/// # Errors
-/// A write fails. Some messages may already be ready.
-pub async fn expedite(
-    app: &App,
-    caller: Caller,
-    name: &str,
-    id: Option<MessageId>,
-) -> Result<AppReply<u64>, ApiError> {
-    app.read_barrier(caller.deadline).await?;
-
-    let mut first = MessageId { revision: Revision(0), number: 0 };
-    let last = id.unwrap_or(MessageId { revision: app.revision(), number: u32::MAX });
-    let mut total = 0;
-    let mut replayed = false;
-    let mut part = 0;
-
-    loop {
-        let operation = Operation::Expedite { queue: name.into(), first, last, is_single: id.is_some() };
-        let done = app.run_part(&caller, part, operation).await?;
-        let Outcome::Expedited { count, next } = done.outcome else {
-            return Err(ApiError::unexpected_outcome(&done.outcome));
-        };
-        total += count;
-        replayed |= done.replayed;
-
-        let Some(next) = next else {
-            return Ok(AppReply { revision: done.revision, replayed, outcome: total });
-        };
-        first = next;
-        part += 1;
-    }
 }

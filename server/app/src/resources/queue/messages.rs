@@ -10,7 +10,7 @@ use super::config;
 use super::item::has_delivery_mode;
 use crate::error::queue::rejection_error;
 use crate::request::objects::{ListNames, ObjectLister, ReadObject};
-use crate::{ApiError, App, Caller};
+use crate::{ApiError, App};
 
 /// Selects messages of one queue.
 pub struct MessageSelector {
@@ -61,15 +61,10 @@ pub fn read_message(
     Ok(MessageRead { item, receipt, revision })
 }
 
-/// The name of a queue's dead-letter queue.
-///
-/// # Errors
-/// The leader cannot be reached in time.
-pub async fn dead_letters(app: &App, caller: &Caller, name: &str) -> Result<String, ApiError> {
-    app.read_barrier(caller.deadline).await?;
-    let known = app.node.read(|store| queue::read(store.view(), name));
-    let plain = || format!("{name}{}", queue::DEAD_LETTER_SUFFIX);
-    Ok(known.and_then(|known| known.dead_letter).unwrap_or_else(plain))
+/// The name of a queue's dead-letter queue, in this node's state.
+#[must_use]
+pub fn dead_letters(app: &App, name: &str) -> String {
+    config(app, name).dead_letter.map_or_else(|| format!("{name}{}", queue::DEAD_LETTER_SUFFIX), String::from)
 }
 
 impl MessageSelector {
@@ -78,15 +73,12 @@ impl MessageSelector {
     ///
     /// # Errors
     /// The selection cannot be watched.
-    pub async fn check_watchable(&self, app: &App, caller: &Caller) -> Result<(), ApiError> {
+    pub fn check_watchable(&self, app: &App) -> Result<(), ApiError> {
         if self.generation.is_some() {
             let why = "cannot be combined with watch, because a released generation only shrinks";
             return Err(ApiError::invalid_argument("generation", why));
         }
 
-        if self.state == Some(MessageStateKind::Ready) {
-            app.read_barrier(caller.deadline).await?;
-        }
         match self.state {
             Some(MessageStateKind::Held) => Err(ApiError::invalid_argument(
                 "state",

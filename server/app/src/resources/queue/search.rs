@@ -1,11 +1,15 @@
-//! Searches a queue's messages by ID, group, dedup ID or text.
+//! Searches and counts a queue's messages by their attributes or text.
 //!
 //! There is no index, so a search scans the messages in the order of their list. One request scans a bounded number of
 //! messages and bytes. The state is locked only to collect handles; the messages are compared after it is released.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use coracle_recipes::queue::{self, MessageDetails, MessageHandle, MessageId};
+use coracle_api::{TraceParent, queue as wire};
+use coracle_recipes::queue::{
+    self, MessageDetails, MessageHandle, MessageId, MessageStatus, Throttle, WaitingFor,
+};
 use coracle_store::{HistoryError, Revision};
 
 use super::messages::{MessageSelector, hex};
@@ -18,7 +22,11 @@ const MAX_SCANNED_BYTES: usize = 8 * 1024 * 1024;
 /// A search yields to other tasks after it has compared this many bytes.
 const BYTES_BETWEEN_YIELDS: usize = 64 * 1024;
 
+/// A count names this many groups.
+const LARGEST_GROUPS: usize = 5;
+
 /// The conditions that a message must all meet.
+#[derive(Default)]
 pub struct MessageFilter {
     /// The message's ID, or the ID that a dead letter had in its original queue.
     pub id: Option<MessageId>,
@@ -26,8 +34,11 @@ pub struct MessageFilter {
     pub group: Option<String>,
     /// The dedup ID with which the message, or the original of a dead letter, was sent.
     pub dedup_id: Option<String>,
-    /// Text in the value, an ID, the group, a header or the failure reason.
+    /// Text in the value, an ID, the trace context, the group, a header or the failure reason.
     pub contains: Option<TextFilter>,
+    pub waiting_for: Option<wire::WaitingFor>,
+    /// The message was sent up to this revision. If a state is selected, it has also been in that state since then.
+    pub until: Option<Revision>,
 }
 
 /// Where a search ended.
@@ -43,7 +54,13 @@ impl MessageFilter {
     /// Whether there are no conditions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.id.is_none() && self.group.is_none() && self.dedup_id.is_none() && self.contains.is_none()
+        self.until.is_none() && !self.has_attributes()
+    }
+
+    /// Whether there are conditions besides `until`.
+    pub(super) fn has_attributes(&self) -> bool {
+        let Self { id, group, dedup_id, contains, waiting_for, until: _ } = self;
+        id.is_some() || group.is_some() || dedup_id.is_some() || contains.is_some() || waiting_for.is_some()
     }
 
     fn matches(&self, message: &MessageDetails) -> bool {
@@ -53,12 +70,31 @@ impl MessageFilter {
         let contains = |text: &TextFilter| {
             texts(message).any(|it| text.matches(it.as_bytes()))
                 || ids.iter().flatten().any(|id| text.matches(id.to_string().as_bytes()))
+                || message
+                    .trace
+                    .is_some_and(|it| text.matches(TraceParent::from_bytes(it.0).to_string().as_bytes()))
                 || text.matches(message.value.as_bytes())
         };
         (self.id.is_none() || ids.contains(&self.id))
             && (self.group.is_none() || groups.contains(&self.group.as_deref()))
             && (self.dedup_id.is_none() || self.dedup_id.as_deref() == message.dedup_id.as_deref())
+            && (self.waiting_for.is_none() || self.waiting_for == message.waiting_for.map(waiting_for))
             && self.contains.as_ref().is_none_or(contains)
+    }
+}
+
+#[must_use]
+pub fn waiting_for(reason: WaitingFor) -> wire::WaitingFor {
+    match reason {
+        WaitingFor::Receiver => wire::WaitingFor::Receiver,
+        WaitingFor::Group => wire::WaitingFor::Group,
+        WaitingFor::GroupConcurrency => wire::WaitingFor::GroupConcurrency,
+        WaitingFor::Delay => wire::WaitingFor::Delay,
+        WaitingFor::Retry => wire::WaitingFor::Retry,
+        WaitingFor::Release => wire::WaitingFor::Release,
+        WaitingFor::Throttle(Throttle::Paused) => wire::WaitingFor::Paused,
+        WaitingFor::Throttle(Throttle::MaxInFlight) => wire::WaitingFor::MaxInFlight,
+        WaitingFor::Throttle(Throttle::Rate(_)) => wire::WaitingFor::Rate,
     }
 }
 
@@ -83,7 +119,7 @@ impl MessageSelector {
         filter: &MessageFilter,
         at: Option<Revision>,
         after: Option<String>,
-        mut found: impl FnMut(MessageHandle) -> ControlFlow<()>,
+        mut found: impl FnMut(MessageHandle, MessageDetails) -> ControlFlow<()>,
     ) -> Result<SearchEnd, HistoryError> {
         let lister = self.lister(|handle| handle);
         let value_bytes = if filter.contains.is_some() { usize::MAX } else { 0 };
@@ -105,8 +141,9 @@ impl MessageSelector {
                 scanned += 1;
                 bytes += message.value.len() + texts(&message).map(str::len).sum::<usize>();
 
-                let is_match = filter.matches(&message);
-                let is_page_full = is_match && found(handle).is_break();
+                let since = if self.state.is_some() { handle.entered } else { message.id.revision };
+                let is_match = filter.until.is_none_or(|until| since <= until) && filter.matches(&message);
+                let is_page_full = is_match && found(handle, message).is_break();
                 // IDs are unique across all queues, and a message has at most one dead letter.
                 let is_complete = (is_match && filter.id.is_some()) || (index + 1 == length && !batch.more);
                 if is_complete
@@ -127,6 +164,36 @@ impl MessageSelector {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Counts the matches of one search of the current state. Also returns the position to continue after.
+    ///
+    /// # Errors
+    /// The revision at which the search began can no longer be read.
+    pub async fn count(
+        &self,
+        app: &App,
+        filter: &MessageFilter,
+        after: Option<String>,
+    ) -> Result<(wire::MessageCount, Option<String>), HistoryError> {
+        let mut total = wire::MessageCount::default();
+        let mut groups = BTreeMap::<Box<str>, u64>::new();
+        let add = |_, message: MessageDetails| {
+            total.count += 1;
+            total.in_flight += u64::from(matches!(message.status, MessageStatus::InFlight { .. }));
+            if let Some(group) = message.group.or_else(|| message.death?.group) {
+                *groups.entry(group).or_default() += 1;
+            }
+            ControlFlow::Continue(())
+        };
+        let end = self.search(app, filter, None, after, add).await?;
+
+        let mut groups = Vec::from_iter(groups);
+        groups.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        let largest = groups.into_iter().take(LARGEST_GROUPS);
+        total.groups = largest.map(|(name, count)| wire::GroupCount { name: name.into(), count }).collect();
+        total.scanned = end.scanned;
+        Ok((total, end.next))
     }
 
     /// Returns the position after which a search by ID can start. The list of all messages is sorted by ID, and a dead

@@ -28,7 +28,8 @@ pub fn routes() -> Routes {
 
 params! { struct HistoryParams {
     filter: FilterParams,
-    /// Include only events of this message, instance, member or subscription.
+    /// Include only events of this message, instance, member or subscription. A queue's `sent` and `removed` events also
+    /// match by the message's group or deduplication ID.
     item: Option<String> = NOT_EMPTY.example("web-1"),
     /// Include only these operations, separated by commas.
     op: Option<String> = PARSED.example("put"),

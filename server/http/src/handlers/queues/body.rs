@@ -117,7 +117,7 @@ pub fn browsed(details: &MessageDetails, is_preview: bool) -> wire::MessageInfo 
     message.dedup_id = text(details.dedup_id.as_deref());
     message.traceparent = details.trace.map(ids::traceparent);
     message.owner = text(details.owner.as_deref());
-    message.waiting_for = details.waiting_for.map(flow::waiting_for);
+    message.waiting_for = details.waiting_for.map(coracle_app::resources::queue::waiting_for);
     message.value_size = is_preview.then_some(details.value_size as u64);
     message.truncated = details.value.len() < details.value_size;
     message

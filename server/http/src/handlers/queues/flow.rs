@@ -3,6 +3,7 @@
 use coracle_api::Limit;
 use coracle_api::queue::{self as wire, QueueDedup, QueueOrder};
 use coracle_app::calendar::instant;
+use coracle_app::resources::queue::waiting_for;
 use coracle_recipes::queue::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle, WaitingFor};
 use coracle_recipes::rate::MAX_TOKENS;
 
@@ -56,19 +57,5 @@ pub fn add_to(body: &mut wire::QueueInfo, flow: Flow, throttle: Option<Throttle>
     body.waiting_for = throttle.map(WaitingFor::Throttle).map(waiting_for);
     if let Some(Throttle::Rate(at)) = throttle {
         body.next_delivery = Some(instant(at));
-    }
-}
-
-pub fn waiting_for(reason: WaitingFor) -> wire::WaitingFor {
-    match reason {
-        WaitingFor::Receiver => wire::WaitingFor::Receiver,
-        WaitingFor::Group => wire::WaitingFor::Group,
-        WaitingFor::GroupConcurrency => wire::WaitingFor::GroupConcurrency,
-        WaitingFor::Delay => wire::WaitingFor::Delay,
-        WaitingFor::Retry => wire::WaitingFor::Retry,
-        WaitingFor::Release => wire::WaitingFor::Release,
-        WaitingFor::Throttle(Throttle::Paused) => wire::WaitingFor::Paused,
-        WaitingFor::Throttle(Throttle::MaxInFlight) => wire::WaitingFor::MaxInFlight,
-        WaitingFor::Throttle(Throttle::Rate(_)) => wire::WaitingFor::Rate,
     }
 }

@@ -1,21 +1,24 @@
-//! Handlers that list, search, read and watch a queue's messages without receiving them, and that delete a single message.
+//! Handlers that list, count, read and watch a queue's messages without receiving them, and that delete a single message.
 
 use std::ops::ControlFlow;
 
 use coracle_app::request::objects::{self, ObjectLister};
-use coracle_app::request::text_filter::TextFilter;
-use coracle_app::resources::queue::{self as app, MessageFilter, MessageRead, MessageSelector, QUEUES};
+use coracle_app::resources::queue::{
+    self as app, MessageFilter, MessageRead, MessageSelector, QUEUES, Selected,
+};
 use coracle_recipes::queue::{self, MessageHandle, MessageId, MessageStateKind};
 use coracle_recipes::{EventDescription, describe};
 use coracle_store::limits::VALUE_BYTES;
 use coracle_store::{Event, Selection, View};
 use serde::{Serialize, Serializer};
 
+use super::selector::{SelectorParams, State};
 use super::{body, receipt};
 use crate::endpoint::operation::documented_as;
 use crate::handlers::prelude::*;
-use crate::handlers::shared::list::{ListPage, PAGE_BYTES, PageParams, Pagination};
-use crate::handlers::shared::{filter, watch};
+use crate::handlers::shared::list::{CURSOR, ListPage, PAGE_BYTES, PageParams, Pagination};
+use crate::handlers::shared::watch;
+use crate::response::cursor::{self, ListCursor};
 use crate::response::{frame, json};
 
 pub fn routes() -> Routes {
@@ -23,13 +26,16 @@ pub fn routes() -> Routes {
         Endpoint::get("/v1/queues/{name}/messages", messages, Object(Verb::Read))
             .summary("List messages without receiving them.")
             .description(
-                "A page with `id`, `group`, `dedup_id` or `contains` examines at most 10,000 messages or 8 MiB, so it \
+                "A page with a filter other than `state` examines at most 10,000 messages or 8 MiB, so it \
                  can be empty and still have `next_cursor`. These filters and `preview` cannot be combined \
                  with `watch`. In a watch with `state`, events report that a message `entered` or `left` \
                  that state.",
             )
             .with_values()
             .watches::<api::queue::Message>(),
+        Endpoint::get("/v1/queues/{name}/count", count, Object(Verb::Read))
+            .summary("Count the selected messages, and name their largest groups.")
+            .description("One request examines at most 10,000 messages or 8 MiB. Add the counts of all parts."),
         Endpoint::get("/v1/queues/{name}/messages/{id}", message, Object(Verb::Read))
             .summary("Get one message without receiving it.")
             .with_values()
@@ -52,33 +58,12 @@ pub fn routes() -> Routes {
 
 pub(super) const MESSAGE_ID: Param = pattern("^[0-9]+-[0-9]+$").named("id").example("812-0");
 
-/// Returns `None` for `dead`, which selects all messages of the dead-letter queue.
-fn state_of(word: &str) -> Option<MessageStateKind> {
-    match word {
-        "ready" => Some(MessageStateKind::Ready),
-        "blocked" => Some(MessageStateKind::Blocked),
-        "delayed" => Some(MessageStateKind::Delayed),
-        "in_flight" => Some(MessageStateKind::InFlight),
-        "held" => Some(MessageStateKind::Held),
-        _ => None,
-    }
-}
-
 params! { struct MessagesParams {
-    /// Include only messages in this state. `ready` lists them in delivery order, and `dead` lists the dead-letter
-    /// queue.
-    state: Option<&'static str> = one_of(&["ready", "blocked", "delayed", "in_flight", "held", "dead"]),
+    selector: SelectorParams,
     /// Include only the items of this generation of a barrier queue, in order.
     generation: Option<u64> = positive(),
     /// Include only the message with this ID, or the dead letter that had it in its original queue.
     id: Option<String> = MESSAGE_ID.not_for_watch(),
-    /// Include only the messages of this group, and the dead letters that belonged to it.
-    group: Option<String> = name().not_for_watch(),
-    /// Include only the messages that were sent with this deduplication ID, and their dead letters.
-    dedup_id: Option<String> = name().not_for_watch(),
-    /// Include only messages with this text, ignoring case, in the value, an ID, the group, a header or the failure
-    /// reason.
-    contains: Option<TextFilter> = filter::CONTAINS,
     /// Return at most this many bytes of each value, and its full size as `value_size`.
     preview: Option<usize> = number(0, VALUE_BYTES as u64).not_for_watch(),
     page: PageParams = UNLESS_WATCH,
@@ -90,26 +75,26 @@ async fn messages(
     QueryParams(params): QueryParams<MessagesParams>,
     mut call: Call,
 ) -> ApiResult<api::ResultPage<LazyMessage>> {
-    let MessagesParams { state: requested, generation, id, group, dedup_id, contains, preview, page, mode } =
-        params;
-    if requested.is_some() && generation.is_some() {
+    let MessagesParams { selector, generation, id, preview, page, mode } = params;
+    if selector.state.is_some() && generation.is_some() {
         return Err(bad_query("generation", "cannot be combined with state"));
     }
+    let list = format!("{selector:?}{generation:?}{id:?}");
 
-    let word = requested.unwrap_or_default();
-    let state = requested.and_then(state_of);
-    let queue = if word == "dead" {
-        app::dead_letters(&call.state, &call.plain_caller(), &name).await?
-    } else {
-        name.clone()
-    };
-    call.require(|| Verb::Read.on(coracle_recipes::auth::object(queue::RESOURCE_TYPE, &queue))).await?;
+    // The queue's settings name its dead-letter queue, and decide whether its ready messages can be watched.
+    let is_dead = selector.state == Some(State::Dead);
+    if is_dead || mode.watch.is_some() {
+        let freshness = mode.watch.as_ref().map_or(mode.read.freshness, |watch| watch.stream.freshness);
+        call.await_freshness(&QUEUES.selection(&name)?, freshness).await?;
+    }
+    let Selected { selector: wanted, filter, .. } = selector.select(&mut call, &name).await?;
+    let wanted = MessageSelector { generation, ..wanted };
+    let state = wanted.state;
 
-    let wanted = MessageSelector { queue, state, generation };
     let selection = QUEUES.selection(&wanted.queue)?;
     if let Some(watch) = mode.watch {
-        wanted.check_watchable(&call.state, &call.plain_caller()).await?;
-        let event_writer: watch::EventWriter = if word == "dead" {
+        wanted.check_watchable(&call.state)?;
+        let event_writer: watch::EventWriter = if is_dead {
             Box::new(write_dead_letter_event)
         } else {
             Box::new(move |out, event| write_event(out, event, state))
@@ -119,8 +104,8 @@ async fn messages(
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
 
-    let filter = MessageFilter { id: id.as_deref().map(parse_id).transpose()?, group, dedup_id, contains };
-    let pagination = paginate(page, &name, word, generation, &filter)?;
+    let filter = MessageFilter { id: id.as_deref().map(parse_id).transpose()?, ..filter };
+    let pagination = Pagination::new(page, &[b"messages", name.as_bytes(), list.as_bytes()])?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection, mode.read).await? {
         return Ok(unchanged.into());
     }
@@ -133,24 +118,32 @@ async fn messages(
     Ok(page.reply())
 }
 
-/// The pagination of one list of messages, which rejects the cursors of other lists.
-fn paginate(
-    page: PageParams,
-    name: &str,
-    state: &str,
-    generation: Option<u64>,
-    filter: &MessageFilter,
-) -> HandlerResult<Pagination> {
-    let number = generation.map_or_default(u64::to_be_bytes);
-    let id = filter.id.map_or_default(|id| id.to_string());
-    let mut list: Vec<&[u8]> = vec![b"messages", name.as_bytes(), state.as_bytes(), &number];
-    if !filter.is_empty() {
-        let group = filter.group.as_deref().unwrap_or_default();
-        let contains = filter.contains.as_ref().map_or(&[][..], TextFilter::as_bytes);
-        list.extend([id.as_bytes(), group.as_bytes(), contains]);
-        list.extend(filter.dedup_id.as_deref().map(str::as_bytes));
-    }
-    Pagination::new(page, &list)
+params! { struct CountParams {
+    selector: SelectorParams,
+    cursor: Option<String> = CURSOR,
+    freshness: Freshness,
+}}
+
+async fn count(
+    PathParams(name): PathParams<String>,
+    QueryParams(CountParams { selector, cursor, mut freshness }): QueryParams<CountParams>,
+    mut call: Call,
+) -> ApiResult<api::queue::MessageCount> {
+    let list = cursor::list_hash(&[b"count", name.as_bytes(), format!("{selector:?}").as_bytes()]);
+    let cursor = cursor.map(|text| ListCursor::decode(&text, list)).transpose()?;
+    let began = cursor.as_ref().map(|cursor| cursor.revision);
+    freshness.min_revision = freshness.min_revision.max(began);
+    call.await_freshness(&QUEUES.selection(&name)?, freshness).await?;
+
+    let Selected { selector, mut filter, .. } = selector.select(&mut call, &name).await?;
+    let now = call.state.revision();
+    let revision = *filter.until.insert(began.or(filter.until).map_or(now, |until| until.min(now)));
+    let after = cursor.map(|cursor| String::from_utf8_lossy(&cursor.last).into_owned());
+
+    let (mut body, next) = selector.count(&call.state, &filter, after).await?;
+    body.revision = revision.0;
+    body.next_cursor = next.map(|last| ListCursor { revision, list, last: last.into_bytes() }.encode());
+    Ok(Reply::read(now, &body))
 }
 
 /// Parses the value of an `id` query parameter.
@@ -170,7 +163,7 @@ async fn search(
 
     let mut items = Vec::new();
     let mut bytes = 0;
-    let add = |handle| {
+    let add = |handle, _| {
         let message = LazyMessage { handle, preview };
         bytes += json::size(&message);
         items.push(message);

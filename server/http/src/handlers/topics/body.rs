@@ -24,7 +24,7 @@ const DELIVERIES: HeaderName = HeaderName::from_static("coracle-deliveries");
 const SESSION: HeaderName = HeaderName::from_static("coracle-session");
 
 pub fn topic(name: &str, topic: TopicDetails) -> api::Topic {
-    let TopicDetails { log, retention, first, subscriptions } = topic;
+    let TopicDetails { log, retention, first, subscriptions, pattern_subscriptions } = topic;
     let configured = retention.is_some();
     let bounds = log.as_ref().map(|_| config(&retention.unwrap_or_default()));
     let log = log.unwrap_or_default();
@@ -36,6 +36,7 @@ pub fn topic(name: &str, topic: TopicDetails) -> api::Topic {
         first_seq: first.map(|(seq, _)| seq),
         first_time: first.map(|(_, time)| instant(time)),
         subscriptions,
+        pattern_subscriptions: Some(pattern_subscriptions).filter(|count| *count > 0),
         config: bounds,
         configured,
     }

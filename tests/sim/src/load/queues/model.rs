@@ -194,9 +194,7 @@ impl Model {
         if how.fatal || (!how.uncounted && (1..=failures).contains(&self.config.max_deliveries)) {
             return self.dead_letter(id);
         }
-        let backoff = self.config.retry.filter(|_| !how.uncounted);
-        let backoff = backoff
-            .map(|it| Millis(it.min.0 * u64::from(it.factor.saturating_pow(failures - 1))).min(it.max));
+        let backoff = self.config.retry.filter(|_| !how.uncounted).map(|it| it.min);
         let until = how.delay.or(backoff).map(|delay| self.now.after(delay));
         self.kept(id).state = until.map_or(State::Ready, State::BackingOff);
     }

@@ -6,7 +6,7 @@ use coracle_api::Span;
 use coracle_app::claim::WaitOptions;
 use coracle_app::request::read::Freshness;
 use coracle_app::resources::queue::{
-    self as app, QueueReceived, ReceiveRequest, RedriveRequest, ReleasedGeneration,
+    self as app, MessageFilter, QueueReceived, ReceiveRequest, ReleasedGeneration, Selected,
 };
 use coracle_app::{ApiError, App, Caller};
 use coracle_recipes::queue::barrier::{Control, ControlAction, DeliveryMode};
@@ -157,8 +157,9 @@ pub async fn redrive(scene: &Scene) {
 }
 
 pub async fn redrive_all(app: App, caller: Caller) -> Result<u64, ApiError> {
-    let request = RedriveRequest { queue: QUEUE.into(), to: None, rate: None, max: u64::MAX };
-    Ok(app::redrive(&app, caller, request).await?.outcome)
+    let letters = app::dead_letter_source(&app, &caller, QUEUE).await?;
+    let all = Selected::new(&letters, None, MessageFilter::default());
+    Ok(app::redrive(&app, caller, QUEUE, None, all).await?.outcome)
 }
 
 pub async fn control(scene: &Scene, act: ControlAction) {

@@ -1,10 +1,11 @@
 //! The `queue ls`, `queue show` and `queue peek` commands, which read queues and messages without changing them.
 
 use coracle_client::MessageSearch;
-use coracle_client::api::queue::{MessageInfo, MessageState, QueueInfo, Totals, WaitingFor};
+use coracle_client::api::queue::{MessageInfo, QueueInfo, Totals, WaitingFor};
 
-use super::apply_if_some;
 use super::report::QueueReport;
+use super::selector::{MessageStateArg, SelectorArgs, with_state};
+use super::{apply_if_some, bulk};
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
@@ -24,15 +25,11 @@ pub struct QueuePeekArgs {
     /// ID of the message, or the ID that a dead letter had in its original queue
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Group of the messages to list
-    #[arg(long, value_name = "NAME")]
-    group: Option<String>,
-    /// Deduplication ID with which the messages were sent
-    #[arg(long, value_name = "ID")]
-    dedup_id: Option<String>,
-    /// Text to find, ignoring case, in the value, ID, group, headers or failure reason
-    #[arg(long, value_name = "TEXT")]
-    contains: Option<String>,
+    #[command(flatten)]
+    selector: SelectorArgs,
+    /// Print only the number of messages, and their largest groups
+    #[arg(long, conflicts_with_all = ["id", "preview", "limit"])]
+    count: bool,
     /// Maximum number of bytes to fetch and show of each value
     #[arg(long, value_name = "BYTES")]
     preview: Option<u64>,
@@ -41,40 +38,14 @@ pub struct QueuePeekArgs {
     limit: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum MessageStateArg {
-    /// Available for delivery
-    Ready,
-    /// Waiting behind another message of the same group
-    Blocked,
-    /// Waiting for a delay to end
-    Delayed,
-    /// Delivered, but not yet acknowledged
-    InFlight,
-    /// Waiting for the release of a barrier queue
-    Held,
-    /// In the queue's dead-letter queue
-    Dead,
-}
-
-fn with_state(search: MessageSearch, state: MessageStateArg) -> MessageSearch {
-    match state {
-        MessageStateArg::Ready => search.state(MessageState::Ready),
-        MessageStateArg::Blocked => search.state(MessageState::Blocked),
-        MessageStateArg::Delayed => search.state(MessageState::Delayed),
-        MessageStateArg::InFlight => search.state(MessageState::InFlight),
-        MessageStateArg::Held => search.state(MessageState::Held),
-        MessageStateArg::Dead => search.dead(),
-    }
-}
-
 pub async fn peek(connection: &Connection, args: QueuePeekArgs) -> Result<(), Failure> {
-    let mut search = connection.client()?.queue(&args.queue).search().limit(args.limit);
+    let mut search = args.selector.apply(connection.client()?.queue(&args.queue).search());
     search = apply_if_some(search, args.state, with_state);
-    search = apply_if_some(search, args.id, MessageSearch::id);
-    search = apply_if_some(search, args.group, MessageSearch::group);
-    search = apply_if_some(search, args.dedup_id, MessageSearch::dedup_id);
-    search = apply_if_some(search, args.contains, MessageSearch::contains);
+    if args.count {
+        return bulk::print_count(connection, &search.count().await?);
+    }
+
+    search = apply_if_some(search.limit(args.limit), args.id, MessageSearch::id);
     search = apply_if_some(search, args.preview, MessageSearch::preview);
     let value_bytes = if args.preview.is_some() { usize::MAX } else { TABLE_VALUE_BYTES };
     let messages = search.await?;
@@ -103,6 +74,11 @@ const OPTIONAL_COLUMNS: &[OptionalColumn] = &[
         title: "DEDUP ID",
         is_needed: |found| found.dedup_id.is_some(),
         cell: |found| found.dedup_id.as_ref().map(|id| readable(id.as_bytes())),
+    },
+    OptionalColumn {
+        title: "TRACE",
+        is_needed: |found| found.traceparent.is_some(),
+        cell: |found| Some(found.traceparent.as_ref()?.split('-').nth(1)?.to_owned()),
     },
     OptionalColumn {
         title: "TOPIC",

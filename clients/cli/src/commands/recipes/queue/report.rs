@@ -1,8 +1,8 @@
-//! Reads a queue together with its busy consumers and the subscriptions that feed it, for `queue show`.
+//! Reads a queue together with its busy consumers, its largest groups and the subscriptions that feed it, for `queue show`.
 
 use std::collections::BTreeMap;
 
-use coracle_client::api::queue::{MessageInfo, MessageState, QueueInfo, Sources};
+use coracle_client::api::queue::{MessageCount, MessageInfo, MessageState, QueueInfo, Sources};
 use coracle_client::api::{ErrorCode, Instant};
 use coracle_client::{Error, Queue};
 use serde::Serialize;
@@ -18,6 +18,9 @@ pub struct QueueReport {
     pub queue: QueueInfo,
     busy_consumers: Vec<BusyConsumer>,
     sources: Sources,
+    /// The count of the oldest messages, if some are blocked behind their group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest_messages: Option<MessageCount>,
 }
 
 #[derive(Serialize)]
@@ -42,11 +45,13 @@ impl QueueReport {
         let search = handle.search().state(MessageState::InFlight).preview(0).limit(MAX_EXAMINED);
         let messages = if queue.in_flight > 0 { search.await? } else { Vec::new() };
         let sources = handle.sources().await?;
+        let oldest_messages =
+            if queue.blocked > 0 { Some(handle.search().count_part(None).await?) } else { None };
 
-        Ok(Self { queue, busy_consumers: busy_consumers(messages), sources })
+        Ok(Self { queue, busy_consumers: busy_consumers(messages), sources, oldest_messages })
     }
 
-    /// Returns a table row for each consumer that has a name, and for each source.
+    /// Returns a table row for each consumer that has a name, each large group and each source.
     pub fn fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = Vec::new();
         for BusyConsumer { owner, in_flight, since } in &self.busy_consumers {
@@ -56,8 +61,8 @@ impl QueueReport {
         let idle = self.queue.consumers.iter().flatten().filter_map(|it| it.owner.as_ref());
         fields.extend(idle.map(|owner| ("idle", readable(owner.as_bytes()))));
 
-        let sources = &self.sources;
-        fields.extend(describe(sources).map(|source| ("source", source)));
+        fields.extend(self.oldest_messages.iter().flat_map(super::bulk::group_fields));
+        fields.extend(describe(&self.sources).map(|source| ("source", source)));
         fields
     }
 }

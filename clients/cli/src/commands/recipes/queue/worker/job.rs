@@ -243,14 +243,14 @@ async fn nack_for_failure(
     Nack { delay, reason: Some(format!("exit code {}", end.code())), ..Nack::default() }
 }
 
-/// Returns the retry delay after this many failures, or `None` if the queue has its own `retry` setting.
+/// Returns the retry delay after this many failures, with jitter, or `None` if the queue has its own `retry` setting.
 async fn backoff(queue: &Queue, failures: u32) -> Option<Duration> {
     let queue_info = tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.info()).await.ok().and_then(Result::ok);
     let config = queue_info.map_or_default(|queue_info| queue_info.full_config());
     // With a short retention, leave enough time for the remaining attempts.
     let most = config.retention.map_or(MAX_RETRY_DELAY, |span| MAX_RETRY_DELAY.min(span.as_duration() / 8));
     let delay = FIRST_RETRY_DELAY * 2_u32.saturating_pow(failures.saturating_sub(1));
-    config.retry.is_none().then_some(delay.min(most))
+    config.retry.is_none().then(|| delay.min(most).mul_f64(rand::random_range(0.67..=1.0)))
 }
 
 fn uncounted(reason: &str) -> Nack {

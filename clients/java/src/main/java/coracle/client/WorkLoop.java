@@ -35,6 +35,7 @@ import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BiFunction;
 import org.jspecify.annotations.Nullable;
@@ -351,8 +352,9 @@ final class WorkLoop<M> {
 
     private CompletableFuture<Void> countFailure(Job<M> job, String reason) {
         // Without a delay, a failing message would use up all its deliveries within a second.
-        Duration delay =
+        Duration longest =
                 Durations.min(Duration.ofSeconds(1L << Math.clamp(job.deliveries() - 1, 0, 10)), MAX_RETRY_DELAY);
+        Duration delay = longest.minusMillis(ThreadLocalRandom.current().nextLong(longest.toMillis() / 3));
         return job.settle(job.nackCall(reason, Objects.requireNonNull(settings).hasRetry() ? null : delay));
     }
 
