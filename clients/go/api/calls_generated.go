@@ -30,6 +30,7 @@ type AttentionDismissParams struct {
 	Subscription string   `query:"subscription"`
 	Prefix       string   `query:"prefix"`
 	Unlisted     *bool    `query:"unlisted"`
+	Lost         *int64   `query:"lost"`
 	IfHeld       []string `query:"if_held"`
 }
 
@@ -1314,6 +1315,25 @@ func (c *Client) QueuesClose(ctx context.Context, name string, params *QueuesClo
 	return call[QueueControlled](ctx, c, wire.Keyed("POST", "/v1/queues/{name}/close", name).Params(params))
 }
 
+// QueuesCountParams are the query parameters of [Client.QueuesCount].
+type QueuesCountParams struct {
+	State       string    `query:"state"`
+	WaitingFor  string    `query:"waiting_for"`
+	Group       string    `query:"group"`
+	DedupID     string    `query:"dedup_id"`
+	Contains    string    `query:"contains"`
+	Until       *int64    `query:"until"`
+	Cursor      string    `query:"cursor"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
+
+// QueuesCount sends GET /v1/queues/{name}/count. Count the selected messages, and name their largest groups.
+func (c *Client) QueuesCount(ctx context.Context, name string, params *QueuesCountParams) (*QueueMessageCount, error) {
+	return call[QueueMessageCount](ctx, c, wire.New("GET", "/v1/queues/{name}/count", name).Params(params))
+}
+
 // QueuesDeleteParams are the query parameters of [Client.QueuesDelete].
 type QueuesDeleteParams struct {
 	IfHeld []string `query:"if_held"`
@@ -1326,11 +1346,17 @@ func (c *Client) QueuesDelete(ctx context.Context, name string, params *QueuesDe
 
 // QueuesExpediteParams are the query parameters of [Client.QueuesExpedite].
 type QueuesExpediteParams struct {
-	ID     string   `query:"id"`
-	IfHeld []string `query:"if_held"`
+	ID         string   `query:"id"`
+	State      string   `query:"state"`
+	WaitingFor string   `query:"waiting_for"`
+	Group      string   `query:"group"`
+	DedupID    string   `query:"dedup_id"`
+	Contains   string   `query:"contains"`
+	Until      *int64   `query:"until"`
+	IfHeld     []string `query:"if_held"`
 }
 
-// QueuesExpedite sends POST /v1/queues/{name}/expedite. End the delay or retry backoff of waiting messages.
+// QueuesExpedite sends POST /v1/queues/{name}/expedite. End the delay or retry backoff of the selected messages.
 func (c *Client) QueuesExpedite(ctx context.Context, name string, params *QueuesExpediteParams) (*QueueCount, error) {
 	return call[QueueCount](ctx, c, wire.Keyed("POST", "/v1/queues/{name}/expedite", name).Params(params))
 }
@@ -1462,11 +1488,13 @@ func (c *Client) QueuesMessagesGet(ctx context.Context, name string, id string, 
 // QueuesMessagesListParams are the query parameters of [Client.QueuesMessagesList].
 type QueuesMessagesListParams struct {
 	State       string    `query:"state"`
-	Generation  *int64    `query:"generation"`
-	ID          string    `query:"id"`
+	WaitingFor  string    `query:"waiting_for"`
 	Group       string    `query:"group"`
 	DedupID     string    `query:"dedup_id"`
 	Contains    string    `query:"contains"`
+	Until       *int64    `query:"until"`
+	Generation  *int64    `query:"generation"`
+	ID          string    `query:"id"`
 	Preview     *int64    `query:"preview"`
 	Limit       *int64    `query:"limit"`
 	Cursor      string    `query:"cursor"`
@@ -1516,12 +1544,18 @@ func (c *Client) QueuesOpen(ctx context.Context, name string, params *QueuesOpen
 
 // QueuesPurgeParams are the query parameters of [Client.QueuesPurge].
 type QueuesPurgeParams struct {
-	InFlight *bool    `query:"in_flight"`
-	IfHeld   []string `query:"if_held"`
+	State      string   `query:"state"`
+	WaitingFor string   `query:"waiting_for"`
+	Group      string   `query:"group"`
+	DedupID    string   `query:"dedup_id"`
+	Contains   string   `query:"contains"`
+	Until      *int64   `query:"until"`
+	InFlight   *bool    `query:"in_flight"`
+	IfHeld     []string `query:"if_held"`
 }
 
-// QueuesPurge sends POST /v1/queues/{name}/purge. Delete the waiting messages that were sent before this
-// request.
+// QueuesPurge sends POST /v1/queues/{name}/purge. Delete the selected messages that were sent before this
+// request, and are not in flight.
 func (c *Client) QueuesPurge(ctx context.Context, name string, params *QueuesPurgeParams) (*QueueCount, error) {
 	return call[QueueCount](ctx, c, wire.Keyed("POST", "/v1/queues/{name}/purge", name).Params(params))
 }
@@ -1576,13 +1610,20 @@ func (c *Client) QueuesReceive(ctx context.Context, name string, params *QueuesR
 
 // QueuesRedriveParams are the query parameters of [Client.QueuesRedrive].
 type QueuesRedriveParams struct {
-	To     string   `query:"to"`
-	Rate   *int64   `query:"rate"`
-	Limit  *int64   `query:"limit"`
-	IfHeld []string `query:"if_held"`
+	State      string   `query:"state"`
+	WaitingFor string   `query:"waiting_for"`
+	Group      string   `query:"group"`
+	DedupID    string   `query:"dedup_id"`
+	Contains   string   `query:"contains"`
+	Until      *int64   `query:"until"`
+	To         string   `query:"to"`
+	Rate       *int64   `query:"rate"`
+	Limit      *int64   `query:"limit"`
+	IfHeld     []string `query:"if_held"`
 }
 
-// QueuesRedrive sends POST /v1/queues/{name}/redrive. Move dead letters back to their original queues.
+// QueuesRedrive sends POST /v1/queues/{name}/redrive. Move the selected dead letters back to their original
+// queues.
 func (c *Client) QueuesRedrive(ctx context.Context, name string, params *QueuesRedriveParams) (*QueueCount, error) {
 	return call[QueueCount](ctx, c, wire.Keyed("POST", "/v1/queues/{name}/redrive", name).Params(params))
 }

@@ -967,7 +967,8 @@ type Event struct {
 	Mode Mode `json:"mode,omitzero"`
 	// The object's name, for all resource types except kv.
 	Name string `json:"name,omitzero"`
-	// Where a message that is sent or removed came from, if it was forwarded, dead-lettered or redriven.
+	// Where a message that is sent or removed came from, with its group and deduplication ID. Absent if it has none
+	// of these.
 	Origin *MessageOrigin `json:"origin,omitzero"`
 	// Free-form text with which the client identified itself, if any.
 	Owner string `json:"owner,omitzero"`
@@ -1210,7 +1211,8 @@ type HistoryEvent struct {
 	Mode Mode `json:"mode,omitzero"`
 	// The object's name, for all resource types except kv.
 	Name string `json:"name,omitzero"`
-	// Where a message that is sent or removed came from, if it was forwarded, dead-lettered or redriven.
+	// Where a message that is sent or removed came from, with its group and deduplication ID. Absent if it has none
+	// of these.
 	Origin *MessageOrigin `json:"origin,omitzero"`
 	// Free-form text with which the client identified itself, if any.
 	Owner string `json:"owner,omitzero"`
@@ -2020,8 +2022,10 @@ type MemberSummary struct {
 	Version string `json:"version,omitzero"`
 }
 
-// MessageOrigin: Where a message was before it entered its queue.
+// MessageOrigin: Where a message was before it entered its queue, and the names that its sender gave it.
 type MessageOrigin struct {
+	// The deduplication ID with which it was sent, if any.
+	DedupID string `json:"dedup_id,omitzero"`
 	// Its message group, which for a forwarded message is its key.
 	Group string `json:"group,omitzero"`
 	// Its ID in that queue.
@@ -2454,7 +2458,7 @@ type Queue struct {
 }
 
 // QueueBackoff: Exponential backoff for redelivery. The delay after the n-th failed delivery is min *
-// factor^(n-1), capped at max.
+// factor^(n-1), plus up to half of that as jitter. It stays between min and max.
 type QueueBackoff struct {
 	// The multiplier: 1 to 10, default 2.
 	Factor int64 `json:"factor"`
@@ -2465,7 +2469,7 @@ type QueueBackoff struct {
 }
 
 // QueueBackoffRequest: Exponential backoff for redelivery. The delay after the n-th failed delivery is min *
-// factor^(n-1), capped at max.
+// factor^(n-1), plus up to half of that as jitter. It stays between min and max.
 type QueueBackoffRequest struct {
 	// The maximum delay.
 	Max Duration `json:"max"`
@@ -2806,6 +2810,14 @@ type QueueFlow struct {
 	Rate string `json:"rate,omitzero"`
 }
 
+// QueueGroupCount: The number of selected messages in one group.
+type QueueGroupCount struct {
+	// The number of its messages.
+	Count int64 `json:"count"`
+	// The group's name.
+	Name string `json:"name"`
+}
+
 // QueueMessage: A queue message, as returned by a receive or by a read that does not deliver it.
 type QueueMessage struct {
 	// The number of deliveries that count toward max_deliveries, including this one.
@@ -2897,6 +2909,22 @@ func (x QueueMessage) MarshalJSON() ([]byte, error) {
 	w.plain = (*plain)(&x)
 	w.valueFields.encode(x.Value)
 	return json.Marshal(w)
+}
+
+// QueueMessageCount: The number of selected messages in one part of a queue.
+type QueueMessageCount struct {
+	// The number of selected messages.
+	Count int64 `json:"count"`
+	// The five groups with the most of them, the largest first.
+	Groups []QueueGroupCount `json:"groups"`
+	// How many of them are in flight.
+	InFlight int64 `json:"in_flight"`
+	// Pass this as until to act only on the counted messages. It is the same for all parts.
+	Revision int64 `json:"revision"`
+	// The number of messages that were examined.
+	Scanned int64 `json:"scanned"`
+	// The cursor of the next part, whose counts must be added. Absent for the last part.
+	NextCursor string `json:"next_cursor,omitzero"`
 }
 
 // QueueMessagePage: One page of a list, at one revision.
@@ -4105,7 +4133,7 @@ type Topic struct {
 	Messages int64 `json:"messages"`
 	// The topic's name, or the pattern.
 	Name string `json:"name"`
-	// The number of subscriptions.
+	// The number of subscriptions to this name.
 	Subscriptions int64 `json:"subscriptions"`
 	// The retention limits. One that has its default is omitted. Absent for a pattern.
 	Config *TopicConfig `json:"config,omitzero"`
@@ -4113,6 +4141,8 @@ type Topic struct {
 	FirstSeq int64 `json:"first_seq,omitzero"`
 	// When the oldest retained message was published. Absent if there is none.
 	FirstTime time.Time `json:"first_time,omitzero"`
+	// The number of subscriptions to the patterns that match this topic. Absent if there are none.
+	PatternSubscriptions int64 `json:"pattern_subscriptions,omitzero"`
 }
 
 // TopicConfig: A topic's retention limits (PUT /v1/topics/{topic}). An omitted setting keeps its value, null

@@ -407,3 +407,28 @@ impl Backoff {
         Millis(shortest + jitter(seed, Millis(longest - shortest)).0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coracle_store::Revision;
+
+    use super::*;
+
+    #[test]
+    fn jitter_fills_its_range_within_the_bounds_of_the_backoff() {
+        let growing = Backoff { min: Millis(1_000), max: Millis(6_000), factor: 2 };
+        let fixed = Backoff { max: Millis(1_000), ..growing };
+        for (backoff, deliveries, shortest, longest) in [
+            (growing, 1, 1_000, 1_500),
+            (growing, 2, 2_000, 3_000),
+            (growing, 9, 4_000, 6_000),
+            (fixed, 3, 1_000, 1_000),
+        ] {
+            let delay = |number| backoff.jittered(MessageId { revision: Revision(7), number }, deliveries).0;
+            let delays: Vec<_> = (0..200).map(delay).collect();
+            let margin = (longest - shortest) / 10;
+            assert!((shortest..=shortest + margin).contains(delays.iter().min().unwrap()), "{delays:?}");
+            assert!((longest - margin..=longest).contains(delays.iter().max().unwrap()), "{delays:?}");
+        }
+    }
+}

@@ -59,6 +59,8 @@ async fn in_use(count: usize) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::prepare(count);
     let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
     let list = ca.revoke(&[]);
+    let token_file = cluster.folder().join("metrics.token");
+    std::fs::write(&token_file, "\u{feff}scraper\r\n").expect("written");
     let mut addresses = Vec::new();
     for node in &mut cluster.nodes {
         let identity = ca.issue(&node.name);
@@ -67,6 +69,7 @@ async fn in_use(count: usize) -> (Cluster, Vec<String>) {
         }
         node.add_args(&[format!("--peer-tls-crl={}", list.display())]);
         node.add_args(&["--checkpoint-interval", "1s", "--dns-listen", "0"]);
+        node.add_args(&[format!("--metrics-token-file={}", token_file.display())]);
         node.add_args(&[format!("--snapshot-dir={}-backups", node.data().display())]);
         addresses.push(open_port(node));
         node.start();
@@ -142,15 +145,17 @@ fn no_alert_merges_namespaces() {
 #[test]
 fn promtool_accepts_the_config_and_alert_tests() {
     if is_installed("promtool") {
-        promtool(&["check", "config", "prometheus.yml"], Stdio::null());
+        promtool(&["check", "config", "--syntax-only", "prometheus.yml"], Stdio::null());
         promtool(&["test", "rules", "alerts.test.yml"], Stdio::null());
     }
 }
 
 /// Starts Prometheus with the shipped configuration, changing only the targets and the intervals.
 fn start(folder: &Path, targets: &[String]) -> (tokio::process::Child, HttpClient) {
-    let (before, _) = CONFIGURATION.split_once("targets: ").expect("targets");
-    let configuration = format!("{}targets: {targets:?}\n", before.replace("15s", "2s"));
+    let (before, rest) = CONFIGURATION.split_once("targets: ").expect("targets");
+    let (_, after) = rest.split_once('\n').expect("further lines");
+    let configuration = format!("{}targets: {targets:?}\n{after}", before.replace("15s", "2s"));
+    std::fs::write(folder.join("metrics.token"), "scraper\n").expect("written");
     std::fs::write(folder.join("prometheus.yml"), configuration).expect("written");
     std::fs::write(folder.join("alerts.yml"), ALERTS).expect("written");
     let address = format!("127.0.0.1:{}", ports::reserve());
@@ -187,19 +192,23 @@ fn queries() -> Vec<(String, Vec<String>)> {
 }
 
 #[tokio::test]
-async fn prometheus_answers_each_query_of_the_dashboard_and_notices_a_dead_member() {
+async fn prometheus_answers_each_query_of_the_dashboard_with_authentication_and_notices_a_dead_member() {
     if !is_installed("prometheus") || !is_installed("promtool") {
         return;
     }
     let (mut cluster, addresses) = in_use(3).await;
-    let (mut running, prometheus) = start(cluster.folder(), &addresses);
+    let dead = cluster.follower().await;
     let http = cluster.nodes[0].http().clone();
+    let admin = format!("Bearer {}", http.post("/v1/auth/init", "").expect_success().await.string("token"));
+    let folder = cluster.folder().join("scraper");
+    std::fs::create_dir(&folder).expect("created");
+    let (mut running, prometheus) = start(&folder, &addresses);
     let queries = queries();
     assert_eq!(queries.len(), DASHBOARD.matches("\"expr\"").count());
     for (query, legend) in [("count(up == 1) == 3".to_owned(), Vec::new())].into_iter().chain(queries) {
         let series = wait::until(&query, || async {
             // Rates and quantiles need something to happen.
-            http.put("/v1/kv/a", "x").send().await?;
+            http.put("/v1/kv/a", "x").header("authorization", &admin).send().await?;
             answer(&prometheus, &query).await
         })
         .await;
@@ -210,13 +219,17 @@ async fn prometheus_answers_each_query_of_the_dashboard_and_notices_a_dead_membe
 
     for address in &addresses {
         Samples::wait_for(&at(address), "it has the queue", |it| it.is("queues", 1)).await;
-        let scraped = at(address).get("/metrics").header("accept", "text/plain").expect(200).await;
+        let scrape =
+            |token| at(address).get("/metrics").header("authorization", token).header("accept", "text/plain");
+        for token in ["", "Bearer ", "Bearer other", &admin] {
+            assert!(!scrape(token).expect(200).await.text().contains("\ncoracle_named_"), "{token}");
+        }
+        let scraped = scrape("Bearer scraper").expect(200).await;
         let file = cluster.folder().join("scraped");
         std::fs::write(&file, scraped.body).expect("written");
         promtool(&["check", "metrics"], std::fs::File::open(file).expect("a file").into());
     }
 
-    let dead = cluster.follower().await;
     cluster.nodes[dead].kill9();
     for (alert, label, value) in [
         ("CoracleMemberDown", "name", &cluster.nodes[dead].name),

@@ -14,7 +14,7 @@ export class Api extends ApiBase {
   }
 
   /** Dismiss problems about lost messages or expired services. */
-  attentionDismiss(params: { family: 'queues' | 'topics' | 'services'; name?: string; subscription?: string; prefix?: string; unlisted?: boolean }, options?: WriteOptions): Promise<api.Deleted> {
+  attentionDismiss(params: { family: 'queues' | 'topics' | 'services'; name?: string; subscription?: string; prefix?: string; unlisted?: boolean; lost?: number }, options?: WriteOptions): Promise<api.Deleted> {
     return this.call('POST /v1/attention/dismiss', params, options);
   }
 
@@ -503,13 +503,18 @@ export class Api extends ApiBase {
     return this.call('POST /v1/queues/{name}/close', params, options);
   }
 
+  /** Count the selected messages, and name their largest groups. */
+  queuesCount(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; waiting_for?: 'receiver' | 'group' | 'group_concurrency' | 'max_in_flight' | 'rate' | 'paused' | 'delay' | 'retry' | 'release'; group?: string; dedup_id?: string; contains?: string; until?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number }, options?: CallOptions): Promise<api.QueueMessageCount> {
+    return this.call('GET /v1/queues/{name}/count', params, options);
+  }
+
   /** Delete a queue with all its messages. */
   queuesDelete(params: { name: string }, options?: WriteOptions): Promise<api.Deleted> {
     return this.call('DELETE /v1/queues/{name}', params, options);
   }
 
-  /** End the delay or retry backoff of waiting messages. */
-  queuesExpedite(params: { name: string; id?: string }, options?: WriteOptions): Promise<api.QueueCount> {
+  /** End the delay or retry backoff of the selected messages. */
+  queuesExpedite(params: { name: string; id?: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; waiting_for?: 'receiver' | 'group' | 'group_concurrency' | 'max_in_flight' | 'rate' | 'paused' | 'delay' | 'retry' | 'release'; group?: string; dedup_id?: string; contains?: string; until?: number }, options?: WriteOptions): Promise<api.QueueCount> {
     return this.call('POST /v1/queues/{name}/expedite', params, options);
   }
 
@@ -554,7 +559,7 @@ export class Api extends ApiBase {
   }
 
   /** List messages without receiving them. */
-  queuesMessagesList(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; generation?: number; id?: string; group?: string; dedup_id?: string; contains?: string; preview?: number; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.QueueMessagePage | undefined> {
+  queuesMessagesList(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; waiting_for?: 'receiver' | 'group' | 'group_concurrency' | 'max_in_flight' | 'rate' | 'paused' | 'delay' | 'retry' | 'release'; group?: string; dedup_id?: string; contains?: string; until?: number; generation?: number; id?: string; preview?: number; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.QueueMessagePage | undefined> {
     return this.call('GET /v1/queues/{name}/messages?format=json', params, options);
   }
 
@@ -568,8 +573,8 @@ export class Api extends ApiBase {
     return this.call('POST /v1/queues/{name}/open', params, options);
   }
 
-  /** Delete the waiting messages that were sent before this request. */
-  queuesPurge(params: { name: string; in_flight?: boolean }, options?: WriteOptions): Promise<api.QueueCount> {
+  /** Delete the selected messages that were sent before this request, and are not in flight. */
+  queuesPurge(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; waiting_for?: 'receiver' | 'group' | 'group_concurrency' | 'max_in_flight' | 'rate' | 'paused' | 'delay' | 'retry' | 'release'; group?: string; dedup_id?: string; contains?: string; until?: number; in_flight?: boolean }, options?: WriteOptions): Promise<api.QueueCount> {
     return this.call('POST /v1/queues/{name}/purge', params, options);
   }
 
@@ -588,8 +593,8 @@ export class Api extends ApiBase {
     return this.call('POST /v1/queues/{name}/receive?format=json', params, options);
   }
 
-  /** Move dead letters back to their original queues. */
-  queuesRedrive(params: { name: string; to?: string; rate?: number; limit?: number }, options?: WriteOptions): Promise<api.QueueCount> {
+  /** Move the selected dead letters back to their original queues. */
+  queuesRedrive(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; waiting_for?: 'receiver' | 'group' | 'group_concurrency' | 'max_in_flight' | 'rate' | 'paused' | 'delay' | 'retry' | 'release'; group?: string; dedup_id?: string; contains?: string; until?: number; to?: string; rate?: number; limit?: number }, options?: WriteOptions): Promise<api.QueueCount> {
     return this.call('POST /v1/queues/{name}/redrive', params, options);
   }
 

@@ -684,7 +684,10 @@ export interface Event {
   mode?: Open<Mode>;
   /** The object's name, for all resource types except `kv`. */
   name?: string;
-  /** Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven. */
+  /**
+   * Where a message that is `sent` or `removed` came from, with its group and deduplication ID. Absent if it has
+   * none of these.
+   */
   origin?: MessageOrigin;
   /** Free-form text with which the client identified itself, if any. */
   owner?: string;
@@ -886,7 +889,10 @@ export interface HistoryEvent {
   mode?: Open<Mode>;
   /** The object's name, for all resource types except `kv`. */
   name?: string;
-  /** Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven. */
+  /**
+   * Where a message that is `sent` or `removed` came from, with its group and deduplication ID. Absent if it has
+   * none of these.
+   */
   origin?: MessageOrigin;
   /** Free-form text with which the client identified itself, if any. */
   owner?: string;
@@ -1639,8 +1645,10 @@ export interface MemberSummary {
   version?: string;
 }
 
-/** Where a message was before it entered its queue. */
+/** Where a message was before it entered its queue, and the names that its sender gave it. */
 export interface MessageOrigin {
+  /** The deduplication ID with which it was sent, if any. */
+  dedup_id?: string;
   /** Its message group, which for a forwarded message is its key. */
   group?: string;
   /** Its ID in that queue. */
@@ -2010,8 +2018,8 @@ export interface Queue {
 }
 
 /**
- * Exponential backoff for redelivery. The delay after the n-th failed delivery is `min * factor^(n-1)`, capped at
- * `max`.
+ * Exponential backoff for redelivery. The delay after the n-th failed delivery is `min * factor^(n-1)`, plus up to
+ * half of that as jitter. It stays between `min` and `max`.
  */
 export interface QueueBackoff {
   /** The multiplier: 1 to 10, default 2. */
@@ -2023,8 +2031,8 @@ export interface QueueBackoff {
 }
 
 /**
- * Exponential backoff for redelivery. The delay after the n-th failed delivery is `min * factor^(n-1)`, capped at
- * `max`.
+ * Exponential backoff for redelivery. The delay after the n-th failed delivery is `min * factor^(n-1)`, plus up to
+ * half of that as jitter. It stays between `min` and `max`.
  */
 export interface QueueBackoffRequest {
   /** The maximum delay. */
@@ -2349,6 +2357,14 @@ export interface QueueFlow {
   rate?: string | undefined;
 }
 
+/** The number of selected messages in one group. */
+export interface QueueGroupCount {
+  /** The number of its messages. */
+  count: number;
+  /** The group's name. */
+  name: string;
+}
+
 /** A queue message, as returned by a receive or by a read that does not deliver it. */
 export interface QueueMessage {
   /** The number of deliveries that count toward `max_deliveries`, including this one. */
@@ -2419,6 +2435,22 @@ export interface QueueMessage {
   value_size?: number;
   /** Why the message has not been delivered. Only present when a waiting message is read. */
   waiting_for?: Open<QueueWaitingFor>;
+}
+
+/** The number of selected messages in one part of a queue. */
+export interface QueueMessageCount {
+  /** The number of selected messages. */
+  count: number;
+  /** The five groups with the most of them, the largest first. */
+  groups: QueueGroupCount[];
+  /** How many of them are in flight. */
+  in_flight: number;
+  /** Pass this as `until` to act only on the counted messages. It is the same for all parts. */
+  revision: number;
+  /** The number of messages that were examined. */
+  scanned: number;
+  /** The `cursor` of the next part, whose counts must be added. Absent for the last part. */
+  next_cursor?: string;
 }
 
 /** One page of a list, at one revision. */
@@ -3669,7 +3701,7 @@ export interface Topic {
   messages: number;
   /** The topic's name, or the pattern. */
   name: string;
-  /** The number of subscriptions. */
+  /** The number of subscriptions to this name. */
   subscriptions: number;
   /** The retention limits. One that has its default is omitted. Absent for a pattern. */
   config?: TopicConfig;
@@ -3677,6 +3709,8 @@ export interface Topic {
   first_seq?: number;
   /** When the oldest retained message was published. Absent if there is none. */
   first_time?: string;
+  /** The number of subscriptions to the patterns that match this topic. Absent if there are none. */
+  pattern_subscriptions?: number;
 }
 
 /**

@@ -61,6 +61,8 @@ const LEVEL_12_COMMANDS: [&str; 6] = [
     r#"forward_to: Some("")"#,
     r#"ack: false, owner: Some("worker")"#,
 ];
+const LEVEL_13_COMMANDS: [&str; 5] =
+    ["PurgeIds", "ExpediteIds", "Dismiss(UpTo", "max_bytes: Some(1000)", "is_retention_set: Some"];
 
 #[test]
 #[ignore = "slow tier: generates a whole recording"]
@@ -73,8 +75,12 @@ fn recorded_and_generated_entries_reach_each_rule_of_levels_8_and_9() {
 
 #[test]
 #[ignore = "slow tier: generates a whole recording"]
-fn generated_entries_have_each_command_of_levels_10_to_12() {
-    check_commands(&generate(), FeatureLevel::NEWEST, &[&LEVEL_11_COMMANDS[..], &LEVEL_12_COMMANDS].concat());
+fn generated_entries_have_each_command_of_levels_10_to_13() {
+    check_commands(
+        &generate(),
+        FeatureLevel::NEWEST,
+        &[&LEVEL_11_COMMANDS[..], &LEVEL_12_COMMANDS, &LEVEL_13_COMMANDS].concat(),
+    );
 }
 
 fn check_commands(entries: &[Entry], level: FeatureLevel, commands: &[&str]) {

@@ -6,6 +6,7 @@
 
 mod level_11;
 mod level_12;
+mod level_13;
 mod level_7;
 mod level_8;
 mod level_9;
@@ -67,6 +68,7 @@ impl Generator {
         this.issue_level_9();
         this.issue_level_11();
         this.issue_level_12();
+        this.issue_level_13();
         this.entries
     }
 

@@ -15,3 +15,4 @@ pub mod status;
 mod streams;
 mod value_encoding;
 mod versions;
+mod without_leader;

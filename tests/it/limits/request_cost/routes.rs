@@ -116,6 +116,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/queues/{name}/batch", Small),
     ("POST", "/v1/queues/{name}/break", Small),
     ("POST", "/v1/queues/{name}/close", Small),
+    ("GET", "/v1/queues/{name}/count", Small),
     ("POST", "/v1/queues/{name}/combined", Small),
     ("POST", "/v1/queues/{name}/flow", Small),
     ("GET", "/v1/queues/{name}/messages", Large("queue_responses_have_bounded_cost")),

@@ -27,12 +27,13 @@ class AsyncApi(PlainCalls):
 
     async def attention_dismiss(
         self, *, family: str, name: str | None = None, subscription: str | None = None, prefix: str | None = None,
-        unlisted: bool | None = None, if_held: Sequence[str] | None = None,
+        unlisted: bool | None = None, lost: int | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
         """Dismiss problems about lost messages or expired services."""
         return await self._call(
             "POST", "/v1/attention/dismiss", models.Deleted, {"family": family, "name": name,
-            "subscription": subscription, "prefix": prefix, "unlisted": unlisted, "if_held": if_held}, needs_key=True,
+            "subscription": subscription, "prefix": prefix, "unlisted": unlisted, "lost": lost, "if_held": if_held},
+            needs_key=True,
         )
 
     async def auth_check(
@@ -1011,6 +1012,19 @@ class AsyncApi(PlainCalls):
             needs_key=True,
         )
 
+    async def queues_count(
+        self, name: str, *, state: str | None = None, waiting_for: str | None = None, group: str | None = None,
+        dedup_id: str | None = None, contains: str | None = None, until: int | None = None, cursor: str | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+    ) -> models.QueueMessageCount:
+        """Count the selected messages, and name their largest groups."""
+        return await self._call(
+            "GET", f"/v1/queues/{segment(name, 'name')}/count", models.QueueMessageCount, {"state": state,
+            "waiting_for": waiting_for, "group": group, "dedup_id": dedup_id, "contains": contains, "until": until,
+            "cursor": cursor, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
+            "min_revision": min_revision},
+        )
+
     async def queues_delete(
         self, name: str, *, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
@@ -1020,12 +1034,15 @@ class AsyncApi(PlainCalls):
         )
 
     async def queues_expedite(
-        self, name: str, *, id: str | None = None, if_held: Sequence[str] | None = None,
+        self, name: str, *, id: str | None = None, state: str | None = None, waiting_for: str | None = None,
+        group: str | None = None, dedup_id: str | None = None, contains: str | None = None, until: int | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.QueueCount:
-        """End the delay or retry backoff of waiting messages."""
+        """End the delay or retry backoff of the selected messages."""
         return await self._call(
-            "POST", f"/v1/queues/{segment(name, 'name')}/expedite", models.QueueCount, {"id": id, "if_held": if_held},
-            needs_key=True,
+            "POST", f"/v1/queues/{segment(name, 'name')}/expedite", models.QueueCount, {"id": id, "state": state,
+            "waiting_for": waiting_for, "group": group, "dedup_id": dedup_id, "contains": contains, "until": until,
+            "if_held": if_held}, needs_key=True,
         )
 
     async def queues_flow(
@@ -1122,19 +1139,20 @@ class AsyncApi(PlainCalls):
         )
 
     async def queues_messages_list(
-        self, name: str, *, state: str | None = None, generation: int | None = None, id: str | None = None,
-        group: str | None = None, dedup_id: str | None = None, contains: str | None = None, preview: int | None = None,
-        limit: int | None = None, cursor: str | None = None, revision: int | None = None,
-        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
-        wait: Duration | None = None, after: int | None = None,
+        self, name: str, *, state: str | None = None, waiting_for: str | None = None, group: str | None = None,
+        dedup_id: str | None = None, contains: str | None = None, until: int | None = None,
+        generation: int | None = None, id: str | None = None, preview: int | None = None, limit: int | None = None,
+        cursor: str | None = None, revision: int | None = None, consistency: str | None = None,
+        max_stale: Duration | None = None, min_revision: int | None = None, wait: Duration | None = None,
+        after: int | None = None,
     ) -> models.QueueMessagePage | None:
         """List messages without receiving them."""
         return await self._call_optional(
             "GET", f"/v1/queues/{segment(name, 'name')}/messages", models.QueueMessagePage, {"state": state,
-            "generation": generation, "id": id, "group": group, "dedup_id": dedup_id, "contains": contains,
-            "preview": preview, "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
-            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
-            "after": after, "format": "json"},
+            "waiting_for": waiting_for, "group": group, "dedup_id": dedup_id, "contains": contains, "until": until,
+            "generation": generation, "id": id, "preview": preview, "limit": limit, "cursor": cursor,
+            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
+            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
         )
 
     async def queues_nack(
@@ -1160,12 +1178,15 @@ class AsyncApi(PlainCalls):
         )
 
     async def queues_purge(
-        self, name: str, *, in_flight: bool | None = None, if_held: Sequence[str] | None = None,
+        self, name: str, *, state: str | None = None, waiting_for: str | None = None, group: str | None = None,
+        dedup_id: str | None = None, contains: str | None = None, until: int | None = None,
+        in_flight: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.QueueCount:
-        """Delete the waiting messages that were sent before this request."""
+        """Delete the selected messages that were sent before this request, and are not in flight."""
         return await self._call(
-            "POST", f"/v1/queues/{segment(name, 'name')}/purge", models.QueueCount, {"in_flight": in_flight,
-            "if_held": if_held}, needs_key=True,
+            "POST", f"/v1/queues/{segment(name, 'name')}/purge", models.QueueCount, {"state": state,
+            "waiting_for": waiting_for, "group": group, "dedup_id": dedup_id, "contains": contains, "until": until,
+            "in_flight": in_flight, "if_held": if_held}, needs_key=True,
         )
 
     async def queues_put(
@@ -1204,13 +1225,15 @@ class AsyncApi(PlainCalls):
         )
 
     async def queues_redrive(
-        self, name: str, *, to: str | None = None, rate: int | None = None, limit: int | None = None,
-        if_held: Sequence[str] | None = None,
+        self, name: str, *, state: str | None = None, waiting_for: str | None = None, group: str | None = None,
+        dedup_id: str | None = None, contains: str | None = None, until: int | None = None, to: str | None = None,
+        rate: int | None = None, limit: int | None = None, if_held: Sequence[str] | None = None,
     ) -> models.QueueCount:
-        """Move dead letters back to their original queues."""
+        """Move the selected dead letters back to their original queues."""
         return await self._call(
-            "POST", f"/v1/queues/{segment(name, 'name')}/redrive", models.QueueCount, {"to": to, "rate": rate,
-            "limit": limit, "if_held": if_held}, needs_key=True,
+            "POST", f"/v1/queues/{segment(name, 'name')}/redrive", models.QueueCount, {"state": state,
+            "waiting_for": waiting_for, "group": group, "dedup_id": dedup_id, "contains": contains, "until": until,
+            "to": to, "rate": rate, "limit": limit, "if_held": if_held}, needs_key=True,
         )
 
     async def queues_renew(
@@ -2114,6 +2137,7 @@ class Api(PlainCalls):
     queues_ack = blocking(AsyncApi.queues_ack)
     queues_break = blocking(AsyncApi.queues_break)
     queues_close = blocking(AsyncApi.queues_close)
+    queues_count = blocking(AsyncApi.queues_count)
     queues_delete = blocking(AsyncApi.queues_delete)
     queues_expedite = blocking(AsyncApi.queues_expedite)
     queues_flow = blocking(AsyncApi.queues_flow)

@@ -845,7 +845,8 @@ class MemberSummary(Model):
 
 
 class MessageOrigin(Model):
-    """Where a message was before it entered its queue."""
+    """Where a message was before it entered its queue, and the names that its sender gave it."""
+    dedup_id: str | None
     group: str | None
     id: str | None
     queue: str | None
@@ -1108,6 +1109,12 @@ class QueueFinalizer(Model):
     value: Value | None
 
 
+class QueueGroupCount(Model):
+    """The number of selected messages in one group."""
+    count: int
+    name: str
+
+
 class QueueMessage(Model):
     """A queue message, as returned by a receive or by a read that does not deliver it."""
     deliveries: int
@@ -1141,6 +1148,16 @@ class QueueMessage(Model):
     value: Value
     value_size: int | None
     waiting_for: str | None
+
+
+class QueueMessageCount(Model):
+    """The number of selected messages in one part of a queue."""
+    count: int
+    groups: list[QueueGroupCount]
+    in_flight: int
+    revision: int
+    scanned: int
+    next_cursor: str | None
 
 
 class QueueMessagePage(Model):
@@ -1698,6 +1715,7 @@ class Topic(Model):
     config: TopicConfig | None
     first_seq: int | None
     first_time: datetime | None
+    pattern_subscriptions: int | None
 
 
 class TopicConfig(Model):

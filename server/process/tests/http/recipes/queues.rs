@@ -4,6 +4,7 @@ mod events;
 mod expedite;
 mod redrive;
 mod search;
+mod selectors;
 mod status;
 
 use serde_json::Value;

@@ -336,3 +336,21 @@ fn of_subscriptions(s: &str, receipt: &str) -> Vec<BadTopicRequest> {
     table.push(("DELETE", "/v1/topics/t/messages".into(), "", 405));
     table
 }
+
+#[tokio::test]
+async fn a_topic_counts_the_subscriptions_of_the_patterns_that_match_it() {
+    let server = start(|_| {}).await;
+    for subscription in
+        ["a.b/subscriptions/own", "a.*/subscriptions/1", "a.*/subscriptions/2", "%3E/subscriptions/3"]
+    {
+        server.expect(201, "PUT", &format!("/v1/topics/{subscription}"), "{}").await;
+    }
+    server.expect(201, "POST", "/v1/topics/c/messages", "x").await;
+
+    let list = server.expect(200, "GET", "/v1/topics", "").await.json();
+    let row = |it: &serde_json::Value| {
+        format!("{} {} {}", it["name"], it["subscriptions"], it["pattern_subscriptions"])
+    };
+    let rows: Vec<_> = list["items"].as_array().unwrap().iter().map(row).collect();
+    assert_eq!(rows, [r#"">" 1 null"#, r#""a.*" 2 null"#, r#""a.b" 1 3"#, r#""c" 0 1"#]);
+}

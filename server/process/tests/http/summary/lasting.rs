@@ -30,6 +30,27 @@ async fn a_queue_that_lost_messages_is_reported_until_that_is_dismissed() {
 }
 
 #[tokio::test]
+async fn a_dismissal_clears_no_loss_that_was_not_shown() {
+    let server = start_impatient().await;
+    run(&server, &[r#"PUT topics/t {"max_age":"1s"}"#, "PUT topics/t/subscriptions/s {}"]).await;
+    for _ in 0..2 {
+        run(&server, &["POST queues/q/messages?ttl=1s x", "POST topics/t/messages x"]).await;
+        sleep(ATTENTION_AFTER * 3).await;
+    }
+
+    for (family, name, more) in [("queues", "q", ""), ("topics", "t", "&subscription=s")] {
+        let object = format!("family={family}&name={name}{more}");
+        assert_eq!(dismiss(&server, &format!("{object}&lost=1")).await, 0);
+        let problems = expect_problems(&server, family, &[&format!("dropped_messages {name}")]).await;
+        assert_eq!(problems[0]["lost"], 2);
+        assert!(problems[0]["message"].as_str().unwrap().contains("dismiss --lost=2 "), "{problems}");
+
+        assert_eq!(dismiss(&server, &format!("{object}&lost=2")).await, 1);
+        expect_problems(&server, family, &[]).await;
+    }
+}
+
+#[tokio::test]
 async fn each_subscription_that_lost_messages_is_reported_also_after_its_consumer_returns() {
     let server = start_impatient().await;
     run(&server, &[r#"PUT topics/t {"max_age":"1s"}"#, "PUT topics/t/subscriptions/a {}"]).await;

@@ -29,7 +29,7 @@ public final class Api {
 
     /** Dismiss problems about lost messages or expired services. <code>POST /v1/attention/dismiss</code>. */
     public Model.Deleted attentionDismiss(String family) { return attentionDismiss(family, new Query()); }
-    /** Accepts name, subscription, prefix, unlisted, if_held. */
+    /** Accepts name, subscription, prefix, unlisted, lost, if_held. */
     public Model.Deleted attentionDismiss(String family, Query query) {
         return Blocking.await(() -> async.attentionDismiss(family, query));
     }
@@ -756,6 +756,16 @@ public final class Api {
         return Blocking.await(() -> async.queuesClose(name, query));
     }
 
+    /** Count the selected messages, and name their largest groups. <code>GET /v1/queues/{name}/count</code>. */
+    public Model.QueueMessageCount queuesCount(String name) { return queuesCount(name, new Query()); }
+    /**
+     * Accepts state, waiting_for, group, dedup_id, contains, until, cursor, consistency, max_stale,
+     * min_revision.
+     */
+    public Model.QueueMessageCount queuesCount(String name, Query query) {
+        return Blocking.await(() -> async.queuesCount(name, query));
+    }
+
     /** Delete a queue with all its messages. <code>DELETE /v1/queues/{name}</code>. */
     public Model.Deleted queuesDelete(String name) { return queuesDelete(name, new Query()); }
     /** Accepts if_held. */
@@ -763,9 +773,9 @@ public final class Api {
         return Blocking.await(() -> async.queuesDelete(name, query));
     }
 
-    /** End the delay or retry backoff of waiting messages. <code>POST /v1/queues/{name}/expedite</code>. */
+    /** End the delay or retry backoff of the selected messages. <code>POST /v1/queues/{name}/expedite</code>. */
     public Model.QueueCount queuesExpedite(String name) { return queuesExpedite(name, new Query()); }
-    /** Accepts id, if_held. */
+    /** Accepts id, state, waiting_for, group, dedup_id, contains, until, if_held. */
     public Model.QueueCount queuesExpedite(String name, Query query) {
         return Blocking.await(() -> async.queuesExpedite(name, query));
     }
@@ -833,8 +843,8 @@ public final class Api {
     /** List messages without receiving them. <code>GET /v1/queues/{name}/messages</code>. */
     public Optional<Model.QueueMessagePage> queuesMessagesList(String name) { return queuesMessagesList(name, new Query()); }
     /**
-     * Accepts state, generation, id, group, dedup_id, contains, preview, limit, cursor, revision, consistency,
-     * max_stale, min_revision, wait, after.
+     * Accepts state, waiting_for, group, dedup_id, contains, until, generation, id, preview, limit, cursor,
+     * revision, consistency, max_stale, min_revision, wait, after.
      */
     public Optional<Model.QueueMessagePage> queuesMessagesList(String name, Query query) {
         return Blocking.await(() -> async.queuesMessagesList(name, query));
@@ -861,11 +871,11 @@ public final class Api {
     }
 
     /**
-     * Delete the waiting messages that were sent before this request. <code>POST
+     * Delete the selected messages that were sent before this request, and are not in flight. <code>POST
      * /v1/queues/{name}/purge</code>.
      */
     public Model.QueueCount queuesPurge(String name) { return queuesPurge(name, new Query()); }
-    /** Accepts in_flight, if_held. */
+    /** Accepts state, waiting_for, group, dedup_id, contains, until, in_flight, if_held. */
     public Model.QueueCount queuesPurge(String name, Query query) {
         return Blocking.await(() -> async.queuesPurge(name, query));
     }
@@ -894,9 +904,12 @@ public final class Api {
         return Blocking.await(() -> async.queuesReceive(name, query));
     }
 
-    /** Move dead letters back to their original queues. <code>POST /v1/queues/{name}/redrive</code>. */
+    /**
+     * Move the selected dead letters back to their original queues. <code>POST
+     * /v1/queues/{name}/redrive</code>.
+     */
     public Model.QueueCount queuesRedrive(String name) { return queuesRedrive(name, new Query()); }
-    /** Accepts to, rate, limit, if_held. */
+    /** Accepts state, waiting_for, group, dedup_id, contains, until, to, rate, limit, if_held. */
     public Model.QueueCount queuesRedrive(String name, Query query) {
         return Blocking.await(() -> async.queuesRedrive(name, query));
     }
@@ -2098,6 +2111,12 @@ public final class Api {
         public CompletableFuture<Model.QueueControlled> queuesClose(String name, Query query) {
             return context.call(Call.post("/v1/queues/" + Text.segment(name) + "/close")
                     .queries(query.parameters), Model.QueueControlled::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueMessageCount> queuesCount(String name) { return queuesCount(name, new Query()); }
+        public CompletableFuture<Model.QueueMessageCount> queuesCount(String name, Query query) {
+            return context.call(Call.get("/v1/queues/" + Text.segment(name) + "/count")
+                    .queries(query.parameters), Model.QueueMessageCount::fromJson);
         }
 
         public CompletableFuture<Model.Deleted> queuesDelete(String name) { return queuesDelete(name, new Query()); }

@@ -2219,8 +2219,8 @@ public final class Model {
         @JsonProperty public @Nullable String name() { return name; }
 
         /**
-         * Where a message that is <code>sent</code> or <code>removed</code> came from, if it was forwarded,
-         * dead-lettered or redriven.
+         * Where a message that is <code>sent</code> or <code>removed</code> came from, with its group and
+         * deduplication ID. Absent if it has none of these.
          */
         @JsonProperty public @Nullable MessageOrigin origin() { return origin; }
 
@@ -2980,8 +2980,8 @@ public final class Model {
         @JsonProperty public @Nullable String name() { return name; }
 
         /**
-         * Where a message that is <code>sent</code> or <code>removed</code> came from, if it was forwarded,
-         * dead-lettered or redriven.
+         * Where a message that is <code>sent</code> or <code>removed</code> came from, with its group and
+         * deduplication ID. Absent if it has none of these.
          */
         @JsonProperty public @Nullable MessageOrigin origin() { return origin; }
 
@@ -5421,8 +5421,9 @@ public final class Model {
         }
     }
 
-    /** Where a message was before it entered its queue. */
+    /** Where a message was before it entered its queue, and the names that its sender gave it. */
     public static final class MessageOrigin implements JsonResponse {
+        private final @Nullable String dedupId;
         private final @Nullable String group;
         private final @Nullable String id;
         private final @Nullable String queue;
@@ -5430,6 +5431,7 @@ public final class Model {
         private final @Nullable String topic;
 
         private MessageOrigin(Fields in) {
+            this.dedupId = in.optional("dedup_id", Fields.STRING);
             this.group = in.optional("group", Fields.STRING);
             this.id = in.optional("id", Fields.STRING);
             this.queue = in.optional("queue", Fields.STRING);
@@ -5441,6 +5443,9 @@ public final class Model {
             var in = new Fields(json);
             return new MessageOrigin(in);
         }
+
+        /** The deduplication ID with which it was sent, if any. */
+        @JsonProperty public @Nullable String dedupId() { return dedupId; }
 
         /** Its message group, which for a forwarded message is its key. */
         @JsonProperty public @Nullable String group() { return group; }
@@ -5458,12 +5463,13 @@ public final class Model {
         @JsonProperty public @Nullable String topic() { return topic; }
 
         @Override public Map<String, Object> toJson() {
-            return Trees.object("group", group(), "id", id(), "queue", queue(), "seq", seq(), "topic", topic());
+            return Trees.object("dedup_id", dedupId(), "group", group(), "id", id(), "queue", queue(),
+                    "seq", seq(), "topic", topic());
         }
 
         @Override public String toString() {
-            return "MessageOrigin[" + String.join(", ", "group=" + group(), "id=" + id(), "queue=" + queue(),
-                    "seq=" + seq(), "topic=" + topic()) + "]";
+            return "MessageOrigin[" + String.join(", ", "dedupId=" + dedupId(), "group=" + group(), "id=" + id(),
+                    "queue=" + queue(), "seq=" + seq(), "topic=" + topic()) + "]";
         }
 
         @Override public boolean equals(@Nullable Object o) {
@@ -6308,7 +6314,8 @@ public final class Model {
 
     /**
      * Exponential backoff for redelivery. The delay after the n-th failed delivery is <code>min *
-     * factor^(n-1)</code>, capped at <code>max</code>.
+     * factor^(n-1)</code>, plus up to half of that as jitter. It stays between <code>min</code> and
+     * <code>max</code>.
      */
     public static final class QueueBackoff implements JsonResponse {
         private final long factor;
@@ -7102,6 +7109,44 @@ public final class Model {
         }
     }
 
+    /** The number of selected messages in one group. */
+    public static final class QueueGroupCount implements JsonResponse {
+        private final long count;
+        private final String name;
+
+        private QueueGroupCount(Fields in) {
+            this.count = in.required("count", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+        }
+
+        public static QueueGroupCount fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new QueueGroupCount(in);
+        }
+
+        /** The number of its messages. */
+        @JsonProperty public long count() { return count; }
+
+        /** The group's name. */
+        @JsonProperty public String name() { return name; }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("count", count(), "name", name());
+        }
+
+        @Override public String toString() {
+            return "QueueGroupCount[" + String.join(", ", "count=" + count(), "name=" + name()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
     /** A queue message, as returned by a receive or by a read that does not deliver it. */
     public static final class QueueMessage implements JsonResponse {
         private final long deliveries;
@@ -7318,6 +7363,67 @@ public final class Model {
                     "topic=" + topic(), "topicDead=" + topicDead(), "traceparent=" + traceparent(),
                     "truncated=" + truncated(), "until=" + until(), "validFor=" + validFor(), "value=" + value(),
                     "valueSize=" + valueSize(), "waitingFor=" + waitingFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** The number of selected messages in one part of a queue. */
+    public static final class QueueMessageCount implements JsonResponse {
+        private final long count;
+        private final List<QueueGroupCount> groups;
+        private final long inFlight;
+        private final long revision;
+        private final long scanned;
+        private final @Nullable String nextCursor;
+
+        private QueueMessageCount(Fields in) {
+            this.count = in.required("count", Fields.LONG);
+            this.groups = in.list("groups", Fields.struct(QueueGroupCount::fromJson));
+            this.inFlight = in.required("in_flight", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.scanned = in.required("scanned", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
+        public static QueueMessageCount fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new QueueMessageCount(in);
+        }
+
+        /** The number of selected messages. */
+        @JsonProperty public long count() { return count; }
+
+        /** The five groups with the most of them, the largest first. */
+        @JsonProperty public List<QueueGroupCount> groups() { return groups; }
+
+        /** How many of them are in flight. */
+        @JsonProperty public long inFlight() { return inFlight; }
+
+        /** Pass this as <code>until</code> to act only on the counted messages. It is the same for all parts. */
+        @JsonProperty public long revision() { return revision; }
+
+        /** The number of messages that were examined. */
+        @JsonProperty public long scanned() { return scanned; }
+
+        /** The <code>cursor</code> of the next part, whose counts must be added. Absent for the last part. */
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("count", count(), "groups", groups(), "in_flight", inFlight(),
+                    "revision", revision(), "scanned", scanned(), "next_cursor", nextCursor());
+        }
+
+        @Override public String toString() {
+            return "QueueMessageCount[" + String.join(", ", "count=" + count(), "groups=" + groups(),
+                    "inFlight=" + inFlight(), "revision=" + revision(), "scanned=" + scanned(),
+                    "nextCursor=" + nextCursor()) + "]";
         }
 
         @Override public boolean equals(@Nullable Object o) {
@@ -10892,6 +10998,7 @@ public final class Model {
         private final @Nullable TopicConfig config;
         private final @Nullable Long firstSeq;
         private final @Nullable Instant firstTime;
+        private final @Nullable Long patternSubscriptions;
 
         private Topic(Fields in) {
             this.bytes = in.required("bytes", Fields.LONG);
@@ -10903,6 +11010,7 @@ public final class Model {
             this.config = in.optional("config", Fields.struct(TopicConfig::fromJson));
             this.firstSeq = in.optional("first_seq", Fields.LONG);
             this.firstTime = in.optional("first_time", Fields.INSTANT);
+            this.patternSubscriptions = in.optional("pattern_subscriptions", Fields.LONG);
         }
 
         public static Topic fromJson(Map<?, ?> json) {
@@ -10928,7 +11036,7 @@ public final class Model {
         /** The topic's name, or the pattern. */
         @JsonProperty public String name() { return name; }
 
-        /** The number of subscriptions. */
+        /** The number of subscriptions to this name. */
         @JsonProperty public long subscriptions() { return subscriptions; }
 
         /** The retention limits. One that has its default is omitted. Absent for a pattern. */
@@ -10940,17 +11048,21 @@ public final class Model {
         /** When the oldest retained message was published. Absent if there is none. */
         @JsonProperty public @Nullable Instant firstTime() { return firstTime; }
 
+        /** The number of subscriptions to the patterns that match this topic. Absent if there are none. */
+        @JsonProperty public @Nullable Long patternSubscriptions() { return patternSubscriptions; }
+
         @Override public Map<String, Object> toJson() {
             return Trees.object("bytes", bytes(), "configured", configured(), "last_seq", lastSeq(),
                     "messages", messages(), "name", name(), "subscriptions", subscriptions(), "config", config(),
-                    "first_seq", firstSeq(), "first_time", firstTime());
+                    "first_seq", firstSeq(), "first_time", firstTime(),
+                    "pattern_subscriptions", patternSubscriptions());
         }
 
         @Override public String toString() {
             return "Topic[" + String.join(", ", "bytes=" + bytes(), "configured=" + configured(),
                     "lastSeq=" + lastSeq(), "messages=" + messages(), "name=" + name(),
                     "subscriptions=" + subscriptions(), "config=" + config(), "firstSeq=" + firstSeq(),
-                    "firstTime=" + firstTime()) + "]";
+                    "firstTime=" + firstTime(), "patternSubscriptions=" + patternSubscriptions()) + "]";
         }
 
         @Override public boolean equals(@Nullable Object o) {

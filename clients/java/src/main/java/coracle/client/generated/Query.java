@@ -67,6 +67,7 @@ public final class Query {
     public Query keysOnly(boolean keysOnly) { set("keys_only", keysOnly); return this; }
     public Query limit(long limit) { set("limit", limit); return this; }
     public Query load(@Nullable String load) { set("load", load); return this; }
+    public Query lost(long lost) { set("lost", lost); return this; }
     public Query max(long max) { set("max", max); return this; }
     public Query maxStale(@Nullable Duration maxStale) { set("max_stale", maxStale); return this; }
     public Query maxToken(long maxToken) { set("max_token", maxToken); return this; }
@@ -115,9 +116,11 @@ public final class Query {
     public Query ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
     public Query unlisted(boolean unlisted) { set("unlisted", unlisted); return this; }
     public Query until(@Nullable String until) { set("until", until); return this; }
+    public Query until(long until) { set("until", until); return this; }
     public Query version(@Nullable String version) { set("version", version); return this; }
     public Query visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
     public Query waitFor(@Nullable Duration waitFor) { set("wait", waitFor); return this; }
+    public Query waitingFor(@Nullable String waitingFor) { set("waiting_for", waitingFor); return this; }
     public Query weight(long weight) { set("weight", weight); return this; }
     public Query withReceipt(boolean withReceipt) { set("with_receipt", withReceipt); return this; }
     public Query within(@Nullable String within) { set("within", within); return this; }

@@ -331,7 +331,8 @@ public final class Requests {
 
     /**
      * Exponential backoff for redelivery. The delay after the n-th failed delivery is <code>min *
-     * factor^(n-1)</code>, capped at <code>max</code>.
+     * factor^(n-1)</code>, plus up to half of that as jitter. It stays between <code>min</code> and
+     * <code>max</code>.
      */
     public static final class QueueBackoff extends RequestBody {
         public QueueBackoff() {}
