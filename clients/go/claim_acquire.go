@@ -119,9 +119,9 @@ func (b *bid) waitThroughFaults(ctx context.Context, request *wire.Request, s *s
 		}
 
 		hasStarted = hasStarted || attempt.session != nil
-		mayPass := isAny(err, ErrSessionLost, ErrSessionExpired) || isTemporary(err) && !isAny(err, ErrLimitReached)
+		mayPass := isAny(err, ErrSessionLost, ErrSessionExpired) || hasStarted && isTemporary(err) && !isAny(err, ErrLimitReached)
 		left, _ := steps.next()
-		if !mayPass || !hasStarted || s.session != nil || left == 0 || ctx.Err() != nil {
+		if !mayPass || s.session != nil || left == 0 || ctx.Err() != nil {
 			return nil, nil, err
 		}
 

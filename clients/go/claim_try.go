@@ -21,6 +21,8 @@ func (b *bid) try(ctx context.Context, request *wire.Request, s *settings) (*res
 	request = request.Clone().Param("ttl", ttl)
 	b.declareNesting(request)
 
+	// Close must wait for a grant that is in transit.
+	defer c.tasks.enter()()
 	trying, stop := either(ctx, c.open)
 	defer stop()
 	plan := c.transport.planCall(request, time.Now())

@@ -1,6 +1,7 @@
 package coracle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -55,8 +56,9 @@ func entryOf(key string, r *response) (*api.Entry, error) {
 	entry.Value = Value{Bytes: r.body, ContentType: r.header.Get("Content-Type")}
 
 	var errs [4]error
-	// A proxy that compresses the body marks the ETag as weak.
-	entry.ModRevision, errs[0] = strconv.ParseInt(strings.Trim(r.header.Get("ETag"), `W/"`), 10, 64)
+	// A proxy may remove or change the ETag.
+	modRevision := cmp.Or(r.header.Get("Coracle-Mod-Revision"), strings.Trim(r.header.Get("ETag"), `W/"`))
+	entry.ModRevision, errs[0] = strconv.ParseInt(modRevision, 10, 64)
 	entry.CreateRevision, errs[1] = strconv.ParseInt(r.header.Get("Coracle-Create-Revision"), 10, 64)
 	entry.Version, errs[2] = strconv.ParseInt(r.header.Get(versionHeader), 10, 64)
 	if expiresAt := r.header.Get("Coracle-Expires-At"); expiresAt != "" {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -14,8 +15,13 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// maxRenewals is the server's limit for the items of one request.
-const maxRenewals = 500
+const (
+	// maxRenewals is the server's limit for the items of one request.
+	maxRenewals = 500
+	// fewRenewals is the limit for smallPeriod after a rejection, which may come from a proxy's limit for bodies.
+	fewRenewals = 100
+	smallPeriod = 10 * time.Minute
+)
 
 // renewalKind is the field of the request and the response that lists an item.
 type renewalKind string
@@ -58,6 +64,8 @@ type renewer struct {
 	client *Client
 	hedger hedger
 	wake   chan struct{}
+	// rejected is when a whole request was last rejected.
+	rejected time.Time
 
 	mu        sync.Mutex
 	waiting   map[*renewal]struct{}
@@ -165,7 +173,11 @@ func (r *renewer) take() (batch []*renewal, ttl time.Duration, wakeAt clock.Inst
 	}
 
 	slices.SortFunc(batch, func(a, b *renewal) int { return cmp.Compare(a.validUntil, b.validUntil) })
-	batch = batch[:min(len(batch), maxRenewals)]
+	limit := maxRenewals
+	if time.Since(r.rejected) < smallPeriod {
+		limit = fewRenewals
+	}
+	batch = batch[:min(len(batch), limit)]
 	for _, next := range batch {
 		delete(r.waiting, next)
 	}
@@ -179,7 +191,11 @@ func (r *renewer) send(batch []*renewal, ttl time.Duration) error {
 		items[next.kind] = append(items[next.kind], next.item)
 	}
 
-	shared, err := r.hedger.send(r.client.open, wire.New("POST", "/v1/renewals").JSON(items), ttl)
+	validity := func() time.Duration { return r.leastValidity(batch) }
+	shared, err := r.hedger.send(r.client.open, wire.New("POST", "/v1/renewals").JSON(items), ttl, validity)
+	if err != nil && (!isOutage(err) || isAny(err, ErrProtocol)) {
+		r.rejected = time.Now()
+	}
 	results, err := renewalResults(shared, err, items)
 	for _, next := range batch {
 		if err != nil {
@@ -192,6 +208,19 @@ func (r *renewer) send(batch []*renewal, ttl time.Duration) error {
 		close(next.done)
 	}
 	return err
+}
+
+// leastValidity returns how long the first item to expire has left, in the batch or waiting. It ignores expired ones.
+func (r *renewer) leastValidity(batch []*renewal) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	least := time.Duration(math.MaxInt64)
+	for _, next := range slices.AppendSeq(slices.Clone(batch), maps.Keys(r.waiting)) {
+		if left := next.validUntil.Remaining(); left > 0 {
+			least = min(least, left)
+		}
+	}
+	return least
 }
 
 // renewalResult is the response that an item's single renewal would have got.

@@ -87,7 +87,12 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		misconfigured int
 	)
 
+	started := time.Now()
 	for attempt := 1; ctx.Err() == nil; attempt++ {
+		// If the cluster may only be slow, ending the attempt early would leave no attempt that can succeed.
+		if max(time.Since(started), t.probeInterval()) >= hurriedTimeout {
+			ctx = hurriedBy(ctx, nil)
+		}
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
 		try := t.attempt
 		if plan.sharedAttempt != nil {

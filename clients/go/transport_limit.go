@@ -15,7 +15,7 @@ const hurriedTimeout = 2 * time.Second
 // stoppingKey is the context key of the context whose end hurries attempts.
 type stoppingKey struct{}
 
-// hurriedBy returns a context whose attempts are limited to hurriedTimeout once stopping is done.
+// hurriedBy returns a context whose attempts are limited to hurriedTimeout once stopping is done, if there is one.
 func hurriedBy(ctx, stopping context.Context) context.Context {
 	return context.WithValue(ctx, stoppingKey{}, stopping)
 }

@@ -13,6 +13,8 @@ const (
 	hedgeDelay = time.Second
 	// renewalTimeout limits a renewal with all its hedges, whose growing pauses would delay other renewals.
 	renewalTimeout = 15 * time.Second
+	// hedgeCheck is how often an open renewal checks whether a hedge is due, because the items that wait for it can change.
+	hedgeCheck = 50 * time.Millisecond
 )
 
 // hedger sends one renewal at a time, and remembers how slow the cluster is.
@@ -31,8 +33,11 @@ type hedgeResult struct {
 }
 
 // send renews something whose shortest TTL is ttl. If the current node is slow, it also asks the following ones, and
-// stays with the one that responds. It fails once no request is open.
-func (h *hedger) send(ctx context.Context, request *wire.Request, ttl time.Duration) (*response, error) {
+// stays with the one that responds. It fails once no request is open. validity returns the least validity that anything
+// which waits for this renewal has left.
+func (h *hedger) send(
+	ctx context.Context, request *wire.Request, ttl time.Duration, validity func() time.Duration,
+) (*response, error) {
 	t := h.transport
 	deadline := time.Now().Add(min(max(ttl, attemptTimeout), renewalTimeout))
 	attempts, cancel := context.WithCancel(ctx)
@@ -62,17 +67,15 @@ func (h *hedger) send(ctx context.Context, request *wire.Request, ttl time.Durat
 		}()
 	}
 
+	checks := time.Tick(hedgeCheck)
 	for start(); ; {
-		var hedge <-chan time.Time
-		if at := lastSent.Add(h.delay(ttl, open)); at.Before(deadline) {
-			hedge = time.After(time.Until(at))
-		}
-
 		select {
 		case <-ctx.Done():
 			return nil, interrupted(ctx, request)
-		case <-hedge:
-			start()
+		case now := <-checks:
+			if now.Before(deadline) && now.Sub(lastSent) >= h.delay(ttl, open, validity()) {
+				start()
+			}
 		case r := <-results:
 			if r.failed == nil {
 				h.lastResponse = r.took
@@ -90,14 +93,19 @@ func (h *hedger) send(ctx context.Context, request *wire.Request, ttl time.Durat
 	}
 }
 
-// delay returns the pause before the next hedge. Hedging sooner than a slow cluster responds would only add to its load.
-func (h *hedger) delay(ttl time.Duration, open int) time.Duration {
-	delay := max(min(hedgeDelay, ttl/12), min(2*h.lastResponse, ttl/2))
-	if h.transport.routes.balancer.needsProof() {
-		// A member is silent, and a proxy may choose it for any request.
-		return delay
+// delay returns the pause before the next hedge. Hedging sooner than a slow cluster responds would only add to its load,
+// unless the validity is running out.
+func (h *hedger) delay(ttl time.Duration, open int, validity time.Duration) time.Duration {
+	usual := min(hedgeDelay, ttl/12)
+	delay := max(usual, 2*h.lastResponse)
+	// While a member is silent, a proxy may choose it for any request.
+	if !h.transport.routes.balancer.needsProof() {
+		delay <<= min(open-1, 8)
 	}
-	return delay << (open - 1)
+	if validity > 0 {
+		return max(usual, min(delay, validity))
+	}
+	return delay
 }
 
 // nextForHedge returns the current route unless it has been tried, and otherwise a new one to the following endpoint.

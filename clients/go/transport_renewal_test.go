@@ -45,17 +45,19 @@ func TestAFullRequestHasTheRenewalsWithTheLeastValidity(t *testing.T) {
 func TestAHedgeWaitsForTwiceTheLastResponse(t *testing.T) {
 	transport := newOfflineClient(t, "http://127.0.0.1:1").transport
 	for _, c := range []struct {
-		ttl, last time.Duration
-		open      int
-		want      time.Duration
+		ttl, last, validity time.Duration
+		open                int
+		want                time.Duration
 	}{
-		{15 * time.Second, time.Millisecond, 1, time.Second},
-		{15 * time.Second, time.Millisecond, 3, 4 * time.Second},
-		{15 * time.Second, 2 * time.Second, 1, 4 * time.Second},
-		{15 * time.Second, 6 * time.Second, 1, 7500 * time.Millisecond},
-		{3 * time.Second, time.Millisecond, 1, 250 * time.Millisecond},
+		{15 * time.Second, time.Millisecond, time.Hour, 1, time.Second},
+		{15 * time.Second, time.Millisecond, time.Hour, 3, 4 * time.Second},
+		{15 * time.Second, 2 * time.Second, time.Hour, 1, 4 * time.Second},
+		{3 * time.Second, time.Millisecond, time.Hour, 1, 250 * time.Millisecond},
+		{15 * time.Second, 6 * time.Second, 3 * time.Second, 1, 3 * time.Second},
+		{15 * time.Second, 6 * time.Second, time.Millisecond, 1, time.Second},
+		{15 * time.Second, 6 * time.Second, 0, 1, 12 * time.Second},
 	} {
-		if got := (&hedger{transport, c.last}).delay(c.ttl, c.open); got != c.want {
+		if got := (&hedger{transport, c.last}).delay(c.ttl, c.open, c.validity); got != c.want {
 			t.Errorf("for %+v: got %s", c, got)
 		}
 	}

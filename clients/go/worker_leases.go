@@ -108,7 +108,8 @@ func (l *leases) keepAlive(ctx context.Context) {
 }
 
 func (l *leases) renew(ctx context.Context, batch []*lease) error {
-	response, err := l.hedger.send(ctx, l.renewal(batch), l.visibility)
+	expiry := clock.Now().Add(l.visibility * 2 / 3)
+	response, err := l.hedger.send(ctx, l.renewal(batch), l.visibility, expiry.Remaining)
 	return l.apply(batch, response, err)
 }
 

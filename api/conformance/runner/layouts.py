@@ -29,6 +29,8 @@ _LAYOUTS: dict[str, Callable[[str], bytes]] = {
     "commented-out": lambda pem: textwrap.indent(pem, "# ").encode(),
     "distrusted": _distrusted,
     "base64": lambda pem: base64.b64encode(pem.encode()),
+    "indented-tail": lambda pem: (pem + textwrap.indent(pem, "  ")).encode(),
+    "utf-16-tail": lambda pem: pem.encode() + pem.encode("utf-16"),
     "truncated": lambda pem: pem[: len(pem) // 2].encode(),
 }
 

@@ -120,21 +120,29 @@ def test_the_client_stays_with_the_node_that_responds_first(
     intercept(monkeypatch, respond)
     with cc.Coracle("127.0.0.1:1,127.0.0.1:2,127.0.0.1:3") as client:
         transport = client._core.engine.keepalive
-        asyncio.run(Hedger(transport).send(renewal("/v1/renewals"), 1, math.inf, ()))
+        asyncio.run(Hedger(transport).send(renewal("/v1/renewals"), 1, math.inf, lambda: 0, ()))
 
         assert ports[:3] == [1, 2, 3]
         assert transport.routes.current.number == responding
 
 
 @pytest.mark.parametrize(
-    ("ttl", "response_time", "open_attempts", "delay"),
-    [(15, 0.1, 1, 1), (6, 0.1, 1, 0.5), (15, 2.5, 1, 5), (15, 6, 1, 7.5), (15, 0.1, 3, 4)],
+    ("ttl", "response_time", "open_attempts", "validity", "delay"),
+    [
+        (15, 0.1, 1, 9, 1),
+        (6, 0.1, 1, 4, 0.5),
+        (15, 2.5, 1, 9, 5),
+        (15, 0.1, 3, 9, 4),
+        (15, 6, 1, 3, 3),
+        (15, 6, 1, 0.1, 1),
+        (15, 6, 1, 0, 12),
+    ],
 )
 def test_a_hedge_waits_for_a_cluster_that_is_known_to_be_slow(
-    ttl: float, response_time: float, open_attempts: int, delay: float
+    ttl: float, response_time: float, open_attempts: int, validity: float, delay: float
 ) -> None:
     with contextlib.closing(cc.Coracle()) as client:
         hedger = Hedger(client._core.engine.keepalive)
         hedger.response_time = response_time
 
-        assert hedger._delay(ttl, open_attempts) == delay
+        assert hedger._delay(ttl, open_attempts, validity) == delay

@@ -43,8 +43,8 @@ pub(crate) struct ApiCall {
     pub(crate) has_fallback: bool,
     /// Whether the application has chosen the idempotency key, which is then never replaced.
     pub(crate) has_own_key: bool,
-    /// Whether the call continues while the client closes.
-    pub(crate) is_cleanup: bool,
+    /// Whether its attempts are shortened while something stops.
+    pub(crate) is_hurried: bool,
 }
 
 /// Omits the headers and body, which may contain secrets.
@@ -66,7 +66,7 @@ impl ApiCall {
             has_large_response: false,
             has_fallback: false,
             has_own_key: false,
-            is_cleanup: false,
+            is_hurried: false,
         }
     }
 

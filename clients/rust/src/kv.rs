@@ -260,7 +260,8 @@ impl Get {
                 .number_header(name)
                 .ok_or_else(|| Error::Protocol(format!("missing or non-numeric header={name}")))
         };
-        let mod_revision = number("etag")?;
+        // A proxy may remove or change the ETag.
+        let mod_revision = number("coracle-mod-revision").or_else(|_| number("etag"))?;
         let create_revision = number("coracle-create-revision")?;
         let version = number("coracle-version")?;
         let session = response.text_header("coracle-session").and_then(|text| text.parse().ok());

@@ -19,6 +19,10 @@ use crate::{Coracle, Error};
 /// The pause after an error that concerns one item.
 const ITEM_RETRY: Duration = Duration::from_secs(1);
 
+/// The most items in a request for some time after a rejection, which may come from a proxy's limit for bodies.
+const FEW_RENEWALS: usize = 100;
+const SMALL_PERIOD: Duration = Duration::from_mins(10);
+
 /// Returns the runtime for renewals. It has one thread for the whole process, which the application cannot occupy.
 pub(crate) fn runtime() -> Handle {
     static OWN: LazyLock<Option<Handle>> = LazyLock::new(|| {
@@ -75,6 +79,7 @@ struct State {
     /// When the running task looks at the waiting renewals again at the latest.
     wakes_at: Option<BootInstant>,
     backoff: Backoff,
+    small_until: Option<BootInstant>,
 }
 
 #[derive(Debug)]
@@ -198,7 +203,11 @@ impl Renewer {
             .map(|(number, waiting)| (waiting.renewal.valid_until, *number))
             .collect();
         ready.sort_unstable();
-        ready.truncate(MAX_RENEWALS);
+        ready.truncate(if state.small_until.is_none_or(BootInstant::has_passed) {
+            MAX_RENEWALS
+        } else {
+            FEW_RENEWALS
+        });
         let batch = ready.iter().filter_map(|(_, number)| state.waiting.remove(number)).collect();
         Step::Send { batch, ttl }
     }
@@ -222,12 +231,22 @@ impl Renewer {
         match result {
             Ok(_) => self.state().backoff.reset(),
             Err(failure) => {
+                if !failure.retry().0 {
+                    self.state().small_until = Some(BootInstant::now() + SMALL_PERIOD);
+                }
                 let error = failure.into_error(Effect::None);
                 let backoff = self.state().backoff.next();
                 let pause = if error.auth_rejection().is_some() { ROTATION_POLL } else { backoff };
                 tokio::time::sleep(error.retry_delay(pause).min(ttl / 12)).await;
             }
         }
+    }
+
+    /// Returns how long the first item to expire has left, in the batch or waiting. It ignores expired ones.
+    fn least_validity(&self, batch: &[Waiting]) -> Duration {
+        let state = self.state();
+        let left = batch.iter().chain(state.waiting.values()).map(|it| it.renewal.valid_until.remaining());
+        left.filter(|left| !left.is_zero()).min().unwrap_or_default()
     }
 
     /// Returns one result for each item.
@@ -242,7 +261,10 @@ impl Renewer {
 
         let (body, positions) = request_body(batch);
         let call = ApiCall::new(Method::POST, "/v1/renewals").json(&body).map_err(retryable)?;
-        let shared = transport.send_hedged(&call, ttl, &self.last_response).await.map_err(retryable)??;
+        let shared = transport
+            .send_hedged(&call, ttl, || self.least_validity(batch), &self.last_response)
+            .await
+            .map_err(retryable)??;
         let RenewalResults { sessions, instances, .. } = shared.json().map_err(retryable)?;
 
         let result_of = |(waiting, position): (&Waiting, usize)| {

@@ -151,7 +151,8 @@ impl Transport {
         deadline: Duration,
         mut share: Option<&ShareFn<'_>>,
     ) -> Result<ApiResponse, Error> {
-        let waits_until = Instant::now() + call.wait;
+        let started = Instant::now();
+        let waits_until = started + call.wait;
         let end = waits_until + deadline;
         let mut call = Cow::Borrowed(call);
 
@@ -165,6 +166,12 @@ impl Transport {
             let left = end.saturating_duration_since(Instant::now());
             // A requested wait is always allowed in full, even past the deadline, because waiting is not a failure.
             let timeout = self.attempt_timeout.min(if call.wait.is_zero() { left } else { deadline });
+            // If the cluster may only be slow, shortened attempts would all fail.
+            if call.is_hurried
+                && started.elapsed().max(self.routes.last_response.patience()) >= hurry::HURRIED_TIMEOUT
+            {
+                call.to_mut().is_hurried = false;
+            }
             let generation = self.rotation.generation();
             let attempt = match share {
                 Some(attempt_shared) => {

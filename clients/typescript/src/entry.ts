@@ -22,7 +22,8 @@ export function entryOf(key: Key, reply: Reply<Uint8Array>): Entry {
     value: stored(ownBytes(reply.data), contentType),
     content_type: contentType,
     create_revision: number('coracle-create-revision'),
-    mod_revision: number('etag'),
+    // A proxy may remove or change the ETag.
+    mod_revision: number(header(reply, 'coracle-mod-revision') ? 'coracle-mod-revision' : 'etag'),
     version: number('coracle-version'),
     ...(session !== undefined && { session }),
     ...(expiresAt !== undefined && { expires_at: expiresAt }),

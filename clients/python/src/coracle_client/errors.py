@@ -30,7 +30,7 @@ _LOSS_REASONS: Mapping[LossReason, str] = {
     "revoked": "it was broken, removed or given to another client",
     "released": "it was already released",
     "unauthenticated": "the credentials are no longer accepted",
-    "forbidden": "the caller's roles no longer allow it",
+    "forbidden": "the caller's roles, or a proxy, no longer allow it",
     "forked": "it belongs to the parent process",
     "exiting": "the interpreter is exiting",
 }

@@ -62,8 +62,10 @@ class ClaimOptions:
             try:
                 first_try = FirstTry(engine, target, session)
                 return await first_try.acquire(abandoned, nesting or Nesting())
-            except NotAcquiredError, SessionLostError:  # The grant may have come too late.
-                if not wait:
+            except CoracleError as error:
+                # The session may have ended before the grant arrived.
+                is_lost = isinstance(error, SessionLostError) or has_code(error, *SESSION_GONE)
+                if not (wait and (is_lost or isinstance(error, NotAcquiredError))):
                     raise
             wait = max(end - now(), 0.001)
 

@@ -76,8 +76,9 @@ def _entry(key: Key, response: Response) -> Entry:
 
     try:
         fields["create_revision"] = int(headers["coracle-create-revision"])
-        # A proxy may weaken the tag.
-        fields["mod_revision"] = int(headers["etag"].removeprefix("W/").strip('"'))
+        # A proxy may remove or change the tag.
+        modified = headers.get("coracle-mod-revision") or headers["etag"].strip('W/"')
+        fields["mod_revision"] = int(modified)
         fields["version"] = int(headers["coracle-version"])
         return Entry.with_value(fields, Value(response.body, headers["content-type"]))
     except KeyError, ValueError:

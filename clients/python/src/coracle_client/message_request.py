@@ -25,6 +25,13 @@ def needs_batch(value: Value, headers: Mapping[str, str] | None) -> bool:
     )
 
 
+def batch_headers(headers: Mapping[str, str] | None) -> Mapping[str, str] | None:
+    """Sorts the headers, because a request that repeats an idempotency key must be identical."""
+    if not isinstance(headers, Mapping):
+        return headers
+    return dict(sorted(headers.items(), key=lambda header: str(header[0])))
+
+
 def single_request(
     path: str, query: Query, value: Value, headers: Mapping[str, str] | None
 ) -> Request:

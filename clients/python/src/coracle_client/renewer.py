@@ -16,10 +16,13 @@ from .runtime.signal import Signal, wait_async
 from .transport.hedge import Hedger
 from .transport.request import renewal
 from .transport.response import Response
-from .transport.retry import Backoff, Transport
+from .transport.retry import Backoff, Transport, is_transient
 
 MAX_RENEWALS = 500
 """The most that the server accepts in one request."""
+_FEW_RENEWALS = 100
+"""The most after a rejection, which may come from a proxy's limit for bodies."""
+_SMALL_PERIOD = 600.0
 
 
 class Renewable(Protocol):
@@ -50,6 +53,7 @@ class Renewer:
         self._woken = Signal()
         self._emptied = Signal()
         self._backoff = Backoff()
+        self._small_until = -math.inf
 
     @contextlib.contextmanager
     def keeping(self, item: Renewable) -> Iterator[None]:
@@ -91,7 +95,8 @@ class Renewer:
         """Includes the items that are nearly due, so that they share their later requests too."""
         time = now()
         ready = (it for it, due in self._due.items() if due <= time + it.ttl / 12)
-        batch = heapq.nsmallest(MAX_RENEWALS, ready, key=lambda it: it.valid_until)
+        limit = _FEW_RENEWALS if time < self._small_until else MAX_RENEWALS
+        batch = heapq.nsmallest(limit, ready, key=lambda it: it.valid_until)
         self._due.update(dict.fromkeys(batch, math.inf))
         return batch
 
@@ -106,11 +111,15 @@ class Renewer:
         shortest = min(it.ttl for it in self._due)
         longest = max(it.ttl for it in batch)
         try:
-            response = await self._hedger.send(request, shortest, longest, (self._emptied,))
+            response = await self._hedger.send(
+                request, shortest, longest, self._least_validity, (self._emptied,)
+            )
             self._routes.response_time = self._hedger.response_time
             failures = self._apply(_results(response, lists), response.sent)
         except CoracleError as error:
             failures = dict.fromkeys(batch, error)
+            if not is_transient(error):
+                self._small_until = now() + _SMALL_PERIOD
 
         if not failures:
             self._backoff = Backoff()
@@ -120,6 +129,10 @@ class Renewer:
             if item in self._due:
                 self.renew_by(item, now() + min(pause, item.ttl / 12))
                 item.on_failed(failure)
+
+    def _least_validity(self) -> float:
+        time = now()
+        return min((it.valid_until for it in self._due if it.valid_until > time), default=0) - time
 
     def _apply(self, results: dict[Renewable, Any], sent: float) -> dict[Renewable, CoracleError]:
         """Passes on the successful results, and returns the errors."""

@@ -8,7 +8,7 @@ from .duration import Duration, milliseconds
 from .errors import InvalidError
 from .fence import Fencing, fenced
 from .generated import bodies, models
-from .message_request import needs_batch, single_request
+from .message_request import batch_headers, needs_batch, single_request
 from .queue.consumer import AsyncConsumer, Consumer
 from .queue.source import Source
 from .resource import AsyncResource, Named, Resource
@@ -156,7 +156,8 @@ class AsyncTopic(AsyncResource[models.Topic]):
 
         if needs_batch(value, headers):
             request = write("POST", f"{self._path}/messages", {**query, "batch": True})
-            request.with_json({"items": [{**fields, "headers": headers, "value": value}]})
+            item = {**fields, "headers": batch_headers(headers), "value": value}
+            request.with_json({"items": [item]})
             request.with_key(idempotency_key)
             return (await self._core.send(fenced(request, fence))).decode(models.Published)
 

@@ -161,7 +161,7 @@ impl Coracle {
 
     /// Sends a call that releases something, which is allowed while the client is closing.
     pub(crate) async fn send_cleanup(&self, call: ApiCall) -> Result<ApiResponse, Error> {
-        self.send_before(Phase::Closed, ApiCall { is_cleanup: true, ..call }).await
+        self.send_before(Phase::Closed, ApiCall { is_hurried: true, ..call }).await
     }
 
     /// Sends a call, and aborts it when the client reaches `phase`.

@@ -215,6 +215,9 @@ impl Acquire {
             {
                 continue;
             }
+            if is_session_gone(&error) {
+                waiting_since.get_or_insert_with(Instant::now);
+            }
             let left =
                 waiting_since.map_or(Duration::ZERO, |since| self.wait.saturating_sub(since.elapsed()));
             if left.is_zero() || !(error.is_temporary() || is_session_gone(&error)) {

@@ -89,7 +89,10 @@ impl DeliverySource {
             .query_some("visibility", requested.map(Span::from))
             .json(&Receipts { receipts })?;
         let transport = &self.client.transport;
-        let response = transport.send_hedged(&call, visibility, &transport.last_delivery_renewal).await?;
+        let expiry = crate::clock::BootInstant::now() + visibility * 2 / 3;
+        let response = transport
+            .send_hedged(&call, visibility, || expiry.remaining(), &transport.last_delivery_renewal)
+            .await?;
         response.map_err(|failure| failure.into_error(Effect::Unknown))?.json()
     }
 

@@ -38,7 +38,7 @@ impl AttemptError {
     }
 
     /// Returns whether to retry, and whether to fail over to another node.
-    pub(super) fn retry(&self) -> (bool, bool) {
+    pub(crate) fn retry(&self) -> (bool, bool) {
         match self {
             AttemptError::Interrupted { .. }
             | AttemptError::ConnectFailed { .. }

@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::{Attempt, Transport};
 use crate::Error;
@@ -19,6 +19,9 @@ const USUAL_DELAY: Duration = Duration::from_secs(1);
 
 /// Limits a renewal with all its hedges, whose growing pauses would delay other renewals.
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How often to check whether a hedge is due, because what waits for the renewal can change.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the last response to a kind of request took.
 #[derive(Debug, Default)]
@@ -37,15 +40,17 @@ impl ResponseTime {
 }
 
 impl Transport {
-    /// Sends a renewal for objects that last for at least `ttl`. Fails once no attempt is open.
+    /// Sends a renewal for objects that last for at least `ttl`. Fails once no attempt is open. `validity` returns the least
+    /// validity that anything which waits for the renewal has left.
     pub(crate) async fn send_hedged(
         &self,
         call: &ApiCall,
         ttl: Duration,
+        validity: impl Fn() -> Duration,
         last_response: &ResponseTime,
     ) -> Result<Attempt, Error> {
         let end = Instant::now() + ttl.min(TIMEOUT);
-        let delay = USUAL_DELAY.min(ttl / 12).max(last_response.patience().min(ttl / 2));
+        let usual = USUAL_DELAY.min(ttl / 12);
         let attempt = |route, sent: Instant| async move {
             (route, sent, self.send_once(call, end.saturating_duration_since(sent)).await)
         };
@@ -56,7 +61,7 @@ impl Transport {
         loop {
             // While a member is silent, a proxy may choose it for any request.
             let doublings = if self.routes.balancer().needs_proof() { 0 } else { open.len() - 1 };
-            let hedge_at = last_sent + delay * (1 << doublings.min(8));
+            let delay = usual.max(last_response.patience()) * (1 << doublings.min(8));
 
             tokio::select! {
                 biased;
@@ -72,7 +77,13 @@ impl Transport {
                     Ok(Err(failure)) if failure.retry().0 && !open.is_empty() => {}
                     failed => return failed,
                 },
-                () = sleep_until(hedge_at), if hedge_at < end => {
+                () = sleep(CHECK_INTERVAL) => {
+                    let left = Some(validity()).filter(|left| !left.is_zero());
+                    let delay = left.map_or(delay, |left| left.clamp(usual, delay));
+                    if last_sent.elapsed() < delay || Instant::now() >= end {
+                        continue;
+                    }
+
                     self.routes.fail_over(route);
                     route = self.routes.in_use();
                     last_sent = Instant::now();

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 use crate::call::ApiCall;
 
-const HURRIED_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const HURRIED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Counts the workers, claims and clients that are stopping.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl Hurry {
         tokio::select! {
             biased;
             result = attempt => result,
-            () = too_late, if call.is_cleanup && call.wait.is_zero() => None,
+            () = too_late, if call.is_hurried && call.wait.is_zero() => None,
         }
     }
 }

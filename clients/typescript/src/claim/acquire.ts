@@ -84,8 +84,8 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
       } catch (error) {
         // A waiter holds nothing, so it can start over with another session.
         const isLost = error instanceof SessionLostError && error.reason !== 'closed';
-        const mayPass = isLost || isProblem(error, 'session_expired') || isTemporary(error);
-        if (!mayPass || !hasStarted || options.session !== undefined || now() >= end) throw error;
+        const mayPass = isLost || isProblem(error, 'session_expired') || (hasStarted && isTemporary(error));
+        if (!mayPass || options.session !== undefined || now() >= end) throw error;
         warn(`the wait for ${target.family}/${target.names.join(', ')} starts over: ${messageOf(error)}`);
       }
       await sleep(waitStep(end, backoff.next()), [core.closing, options.signal]);

@@ -8,9 +8,11 @@ const BEGIN = '-----BEGIN ';
 /** Throws if there is no certificate, or a damaged one. Node's TLS would skip that and all later ones silently. */
 export function certificates(bytes: Buffer): string | Buffer {
   const first = new X509Certificate(bytes);
-  if (!bytes.includes(BEGIN)) return first.toString();
+  if (first.raw.equals(bytes)) return first.toString();
 
-  for (const { index } of bytes.toString('latin1').matchAll(/^-----BEGIN CERTIFICATE-----/gm)) {
+  const text = bytes.toString('latin1');
+  if (text.includes('\0') || /^[ \t]+-----BEGIN /m.test(text)) throw new Error('a section is indented or binary');
+  for (const { index } of text.matchAll(/^-----BEGIN CERTIFICATE-----/gm)) {
     new X509Certificate(bytes.subarray(index));
   }
   // Unlike a parsed certificate, the text keeps any mark that it is distrusted.

@@ -88,7 +88,8 @@ export const MESSAGE = ['headers', 'group', 'priority', 'delay', 'ttl', 'dedupId
 export function checkHeaders(headers: MessageOptions['headers']): MessageOptions['headers'] {
   if (headers !== undefined && !isRecord(headers)) throw invalid('headers', 'an object of strings', headers);
   for (const [name, value] of Object.entries(headers ?? {})) text(value, `the header ${text(name, 'a header')}`);
-  return headers;
+  // A request that repeats an idempotency key must be identical.
+  return headers && Object.fromEntries(Object.entries(headers).sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
 /** Returns a message as the fields of a batch item or a transaction's operation. */

@@ -10,13 +10,16 @@ import { MAX_RENEWALS, outcomesOf, sharedCall } from './shared-renewal.js';
 
 /** The pause after the error of a single item. */
 const RETRY_DELAY = 1000;
+/** The most items in a request for some time after a rejection, which may come from a proxy's limit for bodies. */
+const FEW_RENEWALS = 100;
+const SMALL_PERIOD = 600_000;
 
 interface Entry {
   subject: Subject;
   readonly ttl: number;
   readonly listener: RenewalListener;
   due: number;
-  /** An estimate, which only decides what a full request leaves out. */
+  /** An estimate, which only decides how urgent the renewal is. */
   expiry: number;
 }
 
@@ -29,6 +32,7 @@ export class Renewer {
   #wakeAt = Infinity;
   /** The end of the pause after a failed request. */
   #notBefore = 0;
+  #smallUntil = -Infinity;
   #isSending = false;
 
   constructor(transport: Transport) {
@@ -78,11 +82,18 @@ export class Renewer {
     return [...this.#entries].reduce((least, entry) => Math.min(least, entry[field]), Infinity);
   }
 
+  #leastValidity(): number {
+    const time = now();
+    const left = [...this.#entries].map((entry) => entry.expiry - time);
+    return left.reduce((least, validity) => (validity > 0 ? Math.min(least, validity) : least), Infinity);
+  }
+
   #takeDue(): Entry[] {
     const time = now();
     // Items that are renewed a little early stay together, which keeps the requests few.
     const due = [...this.#entries].filter((entry) => entry.due <= time + entry.ttl / 12);
-    const batch = due.sort((a, b) => a.expiry - b.expiry).slice(0, MAX_RENEWALS);
+    const limit = time < this.#smallUntil ? FEW_RENEWALS : MAX_RENEWALS;
+    const batch = due.sort((a, b) => a.expiry - b.expiry).slice(0, limit);
     for (const entry of batch) entry.due = Infinity;
     return batch;
   }
@@ -92,10 +103,13 @@ export class Renewer {
     const subjects = batch.map(({ subject }) => subject);
     const items = subjects.filter((subject) => 'list' in subject);
     const call = subjects.find((subject) => 'method' in subject) ?? sharedCall(items);
-    const whole = await this.#hedger.send({ ...call, kind: 'renewal', background: true }, ttl);
+    const whole = await this.#hedger.send({ ...call, kind: 'renewal', background: true }, ttl, () =>
+      this.#leastValidity(),
+    );
     if (!whole) return false;
 
     const received = now();
+    if (!whole.ok && (whole.action === 'stop' || whole.type === 'protocol')) this.#smallUntil = received + SMALL_PERIOD;
     if (whole.ok) this.#backoff.reset();
     else this.#notBefore = received + Math.min(this.#backoff.next(whole.retryAfter), ttl / 12);
 

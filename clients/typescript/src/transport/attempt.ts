@@ -34,7 +34,7 @@ export interface Attempt {
 /** A response keeps arriving if it has grown by this many bytes since its time limit was set. */
 const PROGRESS_BYTES = 1 << 20;
 
-const HURRIED_TIMEOUT = 2000;
+export const HURRIED_TIMEOUT = 2000;
 
 function toRequest(call: Call, token: string | undefined, cluster: string | undefined): HttpRequest {
   const headers: Record<string, string> = { 'coracle-values': 'base64', ...call.headers };

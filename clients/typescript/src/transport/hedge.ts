@@ -14,6 +14,8 @@ const SUPERSEDED = new ClosedError('the renewal is no longer needed');
 const HEDGE_DELAY = 1000;
 /** Limits a renewal with all its hedges, whose growing pauses would delay other renewals. */
 const RENEWAL_TIMEOUT = 15_000;
+/** How often to check whether a hedge is due, because what waits for the renewal can change. */
+const CHECK_INTERVAL = 50;
 
 /** Sends one renewal at a time, and remembers how slow the cluster is. */
 export class Hedger {
@@ -27,9 +29,10 @@ export class Hedger {
 
   /**
    * Renews something whose shortest TTL is `ttl`. Resolves with the first reply or final rejection, with the last failure
-   * once no request is open, or with `undefined` if the transport is closed.
+   * once no request is open, or with `undefined` if the transport is closed. `validity` returns the least validity
+   * that anything which waits for the renewal has left.
    */
-  send(call: Call, ttl: number): Promise<Reply | Failure | undefined> {
+  send(call: Call, ttl: number, validity: () => number): Promise<Reply | Failure | undefined> {
     const transport = this.#transport;
     const { endpoints } = transport;
     const superseded = new AbortController();
@@ -40,28 +43,19 @@ export class Hedger {
     let current = endpoints.current;
     let open = 0;
     let lastSent = 0;
-    let timer: ReturnType<typeof setTimeout> | undefined;
 
-    const hedge = (): void => {
-      if (superseded.signal.aborted) return;
+    const timer = setInterval(() => {
+      if (now() >= deadline || now() - lastSent < this.#delay(ttl, open, validity())) return;
       const hasMoved = endpoints.current !== current;
       current = endpoints.current;
       void start(hasMoved ? current : endpoints.next);
-    };
-
-    const hedgeLater = (): void => {
-      clearTimeout(timer);
-      const at = lastSent + this.#delay(ttl, open);
-      if (at >= deadline) return;
-      timer = setTimeout(hedge, Math.max(at - now(), 0));
-      platform.unref(timer);
-    };
+    }, CHECK_INTERVAL);
+    platform.unref(timer);
 
     const start = async (route: Route): Promise<void> => {
       const sent = now();
       lastSent = sent;
       open++;
-      hedgeLater();
       const timeout = Math.max(deadline - sent, 1);
       const outcome = await transport.attempt(call, { route, timeout, signals }).catch(() => undefined);
       open--;
@@ -72,11 +66,10 @@ export class Hedger {
         route.network.lastResponse = this.#lastResponse;
         if (route.number > current.number) endpoints.failOver(current);
       } else if (outcome && open > 0 && !settlesEarlierAttempts(outcome)) {
-        hedgeLater();
         return;
       }
 
-      clearTimeout(timer);
+      clearInterval(timer);
       superseded.abort(SUPERSEDED);
       resolve(outcome);
     };
@@ -87,10 +80,15 @@ export class Hedger {
     });
   }
 
-  /** Returns the pause before the next hedge. Hedging sooner than a slow cluster responds would only add to its load. */
-  #delay(ttl: number, open: number): number {
-    const delay = Math.max(Math.min(HEDGE_DELAY, ttl / 12), Math.min(2 * this.#lastResponse, ttl / 2));
+  /**
+   * Returns the pause before the next hedge. Hedging sooner than a slow cluster responds would only add to its load,
+   * unless the validity is running out.
+   */
+  #delay(ttl: number, open: number, validity: number): number {
+    const usual = Math.min(HEDGE_DELAY, ttl / 12);
     // While a member is silent, a proxy may choose it for any request.
-    return this.#transport.endpoints.balancer?.needsProof ? delay : delay * 2 ** (open - 1);
+    const doublings = this.#transport.endpoints.balancer?.needsProof ? 0 : open - 1;
+    const delay = Math.max(usual, 2 * this.#lastResponse) * 2 ** doublings;
+    return validity > 0 ? Math.max(usual, Math.min(delay, validity)) : delay;
   }
 }

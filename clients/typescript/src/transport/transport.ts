@@ -8,7 +8,7 @@ import type { Settings } from '../config.js';
 import { ClosedError, CoracleError, TlsError, isPermanent, isUnauthenticated } from '../errors.js';
 import type { Effect } from '../errors.js';
 import { Affinity } from './affinity.js';
-import { sendOnce } from './attempt.js';
+import { HURRIED_TIMEOUT, sendOnce } from './attempt.js';
 import type { Attempt } from './attempt.js';
 import { Backoff } from './backoff.js';
 import { kindOf, toError } from './call.js';
@@ -72,7 +72,8 @@ export class Transport {
     const kind = kindOf(call);
     let mayRedate = kind === 'change' && call.key === undefined;
     if (mayRedate) call.key = this.#keys.next();
-    const waitEnd = now() + (call.wait ?? 0);
+    const started = now();
+    const waitEnd = started + (call.wait ?? 0);
     const end = waitEnd + timeout;
     const extension = (): number => Math.min(this.attemptTimeout, end - now());
     const backoff = new Backoff();
@@ -85,7 +86,9 @@ export class Transport {
         const attempt = (): Promise<Reply | Failure> => {
           limit = Math.max(Math.min(this.attemptTimeout, end - now()), 1);
           const route = this.endpoints.current;
-          const hurried = call.background && !call.wait ? this.#hurried.signal : undefined;
+          // If the cluster may only be slow, shortened attempts would all fail.
+          const mayBeSlow = Math.max(now() - started, 2 * this.#network.lastResponse) >= HURRIED_TIMEOUT;
+          const hurried = call.background && !call.wait && !mayBeSlow ? this.#hurried.signal : undefined;
           return this.attempt(next, { route, timeout: limit + (next.wait ?? 0), signals, extension, hurried });
         };
         const outcome = await (shared ? shared(next, signals, end, attempt) : attempt());

@@ -7,8 +7,14 @@ use serde_json::{Map, Value, json};
 pub const EVERY_RESPONSE: &[&str] = &["Coracle-Cluster", "Coracle-Revision", "traceparent"];
 
 /// The headers of a raw response, unless the endpoint names others.
-pub const OF_KEY: &[&str] =
-    &["ETag", "Coracle-Create-Revision", "Coracle-Version", "Coracle-Session", "Coracle-Expires-At"];
+pub const OF_KEY: &[&str] = &[
+    "ETag",
+    "Coracle-Mod-Revision",
+    "Coracle-Create-Revision",
+    "Coracle-Version",
+    "Coracle-Session",
+    "Coracle-Expires-At",
+];
 
 /// Stands for all `Coracle-Meta-*` headers, because OpenAPI has no wildcards in header names.
 const META: &str = "Coracle-Meta-Name";
@@ -47,6 +53,7 @@ pub fn definitions() -> Value {
     json!({
         "Coracle-Claim": header("The name under which the claim is recorded.", text),
         "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`.", text),
+        "Coracle-Mod-Revision": header("The revision of the key's last change. Unlike `ETag`, proxies leave it alone.", number),
         "Coracle-Create-Revision": header("The revision at which the key was created.", number),
         "Coracle-Batch": header("With `format=raw`, `true` if the body is a batch of a barrier queue.", &json!({"type": "boolean"})),
         "Coracle-Deliveries": header("With `format=raw`, the number of times that the message has been delivered, including this one.", number),

@@ -30,6 +30,7 @@ pub const CLAIM: HeaderName = HeaderName::from_static("coracle-claim");
 pub const VALID_FOR: HeaderName = HeaderName::from_static("coracle-valid-for");
 pub const WARNING: HeaderName = HeaderName::from_static("coracle-warning");
 pub const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
+const MOD_REVISION: HeaderName = HeaderName::from_static("coracle-mod-revision");
 const CREATE_REVISION: HeaderName = HeaderName::from_static("coracle-create-revision");
 const VERSION: HeaderName = HeaderName::from_static("coracle-version");
 const EXPIRES_AT: HeaderName = HeaderName::from_static("coracle-expires-at");
@@ -143,6 +144,7 @@ pub(super) fn replayed(mut response: Response, replayed: bool) -> Response {
 /// Sets the headers with a key's revisions, version and session.
 pub fn item_headers(headers: &mut HeaderMap, record: &Record) {
     headers.insert(header::ETAG, etag(record.mod_revision));
+    headers.insert(MOD_REVISION, number(record.mod_revision.0));
     headers.insert(CREATE_REVISION, number(record.create_revision.0));
     headers.insert(VERSION, number(record.version));
     if let Some(session) = record.session()

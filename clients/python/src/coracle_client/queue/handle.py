@@ -7,7 +7,7 @@ from ..duration import Duration, milliseconds, wait_seconds
 from ..errors import InvalidError, ProtocolError
 from ..fence import Fencing, fenced
 from ..generated import bodies, models
-from ..message_request import needs_batch, single_request
+from ..message_request import batch_headers, needs_batch, single_request
 from ..resource import AsyncResource, Named, Resource
 from ..runtime.blocking import blocking
 from ..runtime.engine import Core
@@ -84,7 +84,8 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         # In a barrier queue, a batch opens no session for `ttl`, and omits that of a known `id`.
         if needs_batch(value, headers) or (headers and (ttl, id) != (None, None)):
             request = write("POST", f"{self._path}/messages", {**query, "batch": True})
-            request.with_json({"items": [{**fields, "headers": headers, "value": value}]})
+            item = {**fields, "headers": batch_headers(headers), "value": value}
+            request.with_json({"items": [item]})
             request.with_key(idempotency_key)
             return _only_item(await self._core.send(fenced(request, fence)))
 

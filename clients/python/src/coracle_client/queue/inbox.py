@@ -397,7 +397,11 @@ class Inbox:
         request = self._renewal(deliveries)
         try:
             response = await self._hedger.send(
-                request, self.visibility, expiry - now(), (self.engine.closed,)
+                request,
+                self.visibility,
+                expiry - now(),
+                lambda: expiry - now(),
+                (self.engine.closed,),
             )
             # A loss by the local clock is final, even if this renewal succeeded.
             self._apply_renewal([it for it in deliveries if now() < it.valid_until], response)

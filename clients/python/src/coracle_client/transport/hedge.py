@@ -6,7 +6,7 @@ add to that cluster's load.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from ..clock import now
 from ..errors import CoracleError
@@ -18,6 +18,8 @@ from .retry import Transport, is_transient
 
 _USUAL_DELAY = 1.0
 _LONGEST_WAIT = 15.0
+_CHECK_INTERVAL = 0.05
+"""How often to check whether a hedge is due, because what waits for the renewal can change."""
 
 
 class Hedger:
@@ -29,28 +31,36 @@ class Hedger:
         """How many seconds the last successful attempt took."""
 
     async def send(
-        self, request: Request, ttl: float, limit: float, aborts: Sequence[Signal]
+        self,
+        request: Request,
+        ttl: float,
+        limit: float,
+        validity: Callable[[], float],
+        aborts: Sequence[Signal],
     ) -> Response:
-        """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`."""
+        """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`.
+
+        `validity` returns the least validity that anything which waits for the renewal has left.
+        """
         routes = self._transport.routes
         end = now() + min(limit, _LONGEST_WAIT)
         used: list[Route] = []
         running: dict[asyncio.Task[Response], Route] = {}
         started = 0.0
 
-        def until_hedge() -> float:
-            return started + self._delay(ttl, len(running)) - now()
+        def is_hedge_due() -> bool:
+            return now() - started >= self._delay(ttl, len(running), validity())
 
         try:
             while True:
                 may_hedge = now() < end and not any_set(aborts)
-                if not running or (may_hedge and until_hedge() <= 0):
+                if not running or (may_hedge and is_hedge_due()):
                     started = now()
                     used.append(route := routes.for_hedge(used))
                     attempt = self._transport.attempt(route, request, end - started, aborts)
                     running[asyncio.create_task(attempt)] = route
 
-                pause = until_hedge() if may_hedge else None
+                pause = _CHECK_INTERVAL if may_hedge else None
                 done, _ = await asyncio.wait(
                     running, timeout=pause, return_when=asyncio.FIRST_COMPLETED
                 )
@@ -71,9 +81,9 @@ class Hedger:
                 task.cancel()
             await asyncio.gather(*running, return_exceptions=True)
 
-    def _delay(self, ttl: float, open_attempts: int) -> float:
+    def _delay(self, ttl: float, open_attempts: int, validity: float) -> float:
         usual = min(_USUAL_DELAY, ttl / 12)
-        delay = max(usual, min(2 * self.response_time, ttl / 2))
-        if self._transport.routes.balancer.needs_proof:
-            return delay
-        return delay * 2.0 ** (open_attempts - 1)
+        delay = max(usual, 2 * self.response_time)
+        if not self._transport.routes.balancer.needs_proof:
+            delay *= 2.0 ** (open_attempts - 1)
+        return max(usual, min(delay, validity)) if validity > 0 else delay

@@ -137,7 +137,8 @@ class Transport:
         """
         aborts = (*self.aborts, *aborts)
         stops = (*self.stops, *request.stops)
-        wait_end = now() + request.wait
+        started = now()
+        wait_end = started + request.wait
         deadline = wait_end + (self.timeout if timeout is None else timeout)
         if request.needs_key and "Idempotency-Key" not in request.headers:
             request.headers["Idempotency-Key"] = self.keys.generate()
@@ -147,6 +148,9 @@ class Transport:
         while not any_set(aborts):
             route = self.routes.current
             limit = min(ATTEMPT_TIMEOUT + wait, deadline - now())
+            # If the cluster may only be slow, shortened attempts would all fail.
+            if max(now() - started, 2 * self.routes.response_time) >= STOPPING_ATTEMPT:
+                stops = ()
             try:
                 if shared_attempt and not request.needs_own_request:
                     return await shared_attempt(request, deadline)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import os
+import re
 import ssl
 import stat
 import tempfile
@@ -23,6 +24,8 @@ _FORMAT_HINT = (
     "use PEM in ASCII or DER, and a key without a passphrase; convert a file with "
     "`openssl x509`, `openssl pkey` or `openssl pkcs12 -nodes`"
 )
+_SKIPPED = re.compile(rb"(?m)^[ \t]+-----BEGIN |\0")
+"""OpenSSL skips an indented section, and one in UTF-16 or DER, without an error."""
 _KEY_LABELS = ("PRIVATE KEY", "EC PRIVATE KEY", "RSA PRIVATE KEY")
 """A DER key does not name its format, which is PKCS#8, SEC1 or PKCS#1."""
 
@@ -110,6 +113,8 @@ class TlsContexts:
         try:
             content = self._read(path)
             if b"-----BEGIN " in content:
+                if _SKIPPED.search(content):
+                    raise ValueError(f"a section is indented or binary; {_FORMAT_HINT}")
                 is_pipe = path in self._pipes
                 return _private_file(content) if is_pipe else contextlib.nullcontext(path)
             body = base64.encodebytes(content).decode()

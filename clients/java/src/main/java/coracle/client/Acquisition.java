@@ -106,8 +106,12 @@ final class Acquisition {
 
     /** A waiter holds nothing, so after a temporary fault it can continue with another session. */
     private CompletableFuture<Optional<Claim>> startOver(RuntimeException error, Cancellation cancellation) {
-        Context.Deadline deadline = end;
         boolean isLost = error instanceof SessionLostException || Failures.isSessionGone(error);
+        if (isLost && end == null) {
+            end = context.deadline(wait);
+        }
+
+        Context.Deadline deadline = end;
         boolean mayPass = isLost || Failures.isTemporary(error);
         if (!mayPass || settings.session() != null || deadline == null || deadline.hasPassed()) {
             return CompletableFuture.failedFuture(error);

@@ -168,8 +168,9 @@ final class DeliveryRenewer {
                         "renew", deliveries.stream().map(Delivery::receipt).toList())
                 .query("visibility", timeout);
 
+        Moment expiry = context.scheduler().now().plus(timeout.multipliedBy(2).dividedBy(3));
         return Futures.then(
-                hedger.send(call, timeout, stop, response -> validity(response, timeout)),
+                hedger.send(call, timeout, expiry::remaining, stop, response -> validity(response, timeout)),
                 valid -> {
                     for (Delivery delivery : deliveries) {
                         Moment until = valid.get(delivery.receipt());

@@ -11,6 +11,7 @@ import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.TreeMap;
 import java.util.regex.Pattern;
 
 /** A message to send to a queue or publish to a topic. It is immutable, and the server rejects options that do not apply. */
@@ -38,7 +39,7 @@ public final class Message {
 
     /** Adds a header, which arrives unchanged. In a topic, its name is limited to lowercase letters, digits and dashes. */
     public Message header(String name, String text) {
-        var changed = new LinkedHashMap<>(headers);
+        var changed = new TreeMap<>(headers); // A request that repeats an idempotency key must be identical.
         changed.put(Text.checked("a header's name", name), Text.checked("a header's value", text));
         return new Message(value, options, changed);
     }

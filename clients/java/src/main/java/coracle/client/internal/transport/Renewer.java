@@ -31,6 +31,10 @@ public final class Renewer {
     /** The server's limit for one request. */
     private static final int MAX_ITEMS = 500;
 
+    /** The limit for some time after a rejection, which may come from a proxy's limit for bodies. */
+    private static final int FEW_ITEMS = 100;
+
+    private static final Duration SMALL_PERIOD = Duration.ofMinutes(10);
     private static final Duration ITEM_RETRY = Duration.ofSeconds(1);
 
     /**
@@ -51,7 +55,7 @@ public final class Renewer {
     private static final class Entry {
         private final Item item;
         private final AtomicReference<Moment> due;
-        /** When its validity ends, as far as the order of the renewals is concerned. */
+        /** When its validity ends, as far as the urgency of its renewal is concerned. */
         private volatile long expiresNanos;
 
         Entry(Item item, Moment due) {
@@ -76,11 +80,13 @@ public final class Renewer {
     private final Recurring requests;
     private final Backoff backoff = new Backoff();
     private final Set<Entry> entries = ConcurrentHashMap.newKeySet();
+    private volatile Moment smallUntil;
 
     public Renewer(Transport transport, Scheduler scheduler, Cancellation background) {
         this.scheduler = scheduler;
         this.background = background;
         hedger = new Hedger(transport, scheduler);
+        smallUntil = scheduler.now();
         requests = new Recurring(scheduler, background, this::renewDue);
     }
 
@@ -110,6 +116,9 @@ public final class Renewer {
         Duration ttl = all.stream().map(entry -> entry.item.ttl()).reduce(Moment.FOREVER, Durations::min);
         List<Entry> batch = takeMostUrgent(all);
         return Futures.recover(send(batch, ttl), error -> {
+                    if (!Failures.isOutage(error)) {
+                        smallUntil = scheduler.now().plus(SMALL_PERIOD);
+                    }
                     batch.forEach(entry -> fail(entry, error, Duration.ZERO));
                     Duration pause = Durations.min(Failures.pauseAfter(error, backoff.next()), ttl.dividedBy(12));
                     return scheduler.sleep(pause, background);
@@ -122,7 +131,7 @@ public final class Renewer {
         List<Entry> batch = all.stream()
                 .filter(Entry::isNearlyDue)
                 .sorted(Comparator.comparingLong(entry -> entry.expiresNanos - now))
-                .limit(MAX_ITEMS)
+                .limit(smallUntil.hasPassed() ? MAX_ITEMS : FEW_ITEMS)
                 .toList();
 
         Moment never = scheduler.now().plus(Moment.FOREVER);
@@ -137,11 +146,20 @@ public final class Renewer {
         lists.forEach((name, listed) -> body.put(
                 name, listed.stream().map(entry -> entry.item.fields().get()).toList()));
 
-        return hedger.send(Call.post("/v1/renewals").json(body), ttl, background, shared -> split(shared, lists))
+        Call call = Call.post("/v1/renewals").json(body);
+        return hedger.send(call, ttl, this::leastValidity, background, shared -> split(shared, lists))
                 .thenAccept(results -> {
                     backoff.reset();
                     results.forEach(this::apply);
                 });
+    }
+
+    private Duration leastValidity() {
+        long now = System.nanoTime();
+        return entries.stream()
+                .map(entry -> Duration.ofNanos(entry.expiresNanos - now))
+                .filter(Duration::isPositive)
+                .reduce(Moment.FOREVER, Durations::min);
     }
 
     private static Map<Entry, Response> split(Response shared, Map<String, List<Entry>> lists) {

@@ -72,7 +72,8 @@ public record Response(
         fields.put("key", key);
         fields.put("value_base64", body);
         fields.put("content_type", header("Content-Type").orElse(Value.BYTES));
-        fields.put("mod_revision", requiredNumber("ETag"));
+        // A proxy may remove or change the ETag.
+        fields.put("mod_revision", number("Coracle-Mod-Revision").orElseGet(() -> requiredNumber("ETag")));
         fields.put("create_revision", requiredNumber("Coracle-Create-Revision"));
         fields.put("version", requiredNumber("Coracle-Version"));
         header("Coracle-Session").ifPresent(session -> fields.put("session", session));

@@ -35,6 +35,7 @@ final class RetryLoop {
     private final Backoff backoff = new Backoff();
     private final AtomicBoolean mayReauthenticate = new AtomicBoolean(true);
     private final RetriedWait waits;
+    private final long startNanos = System.nanoTime();
     private long endNanos;
     private boolean mayReplaceKey;
     private boolean mayHaveApplied;
@@ -76,8 +77,15 @@ final class RetryLoop {
         Duration limit = Durations.min(Durations.min(Transport.ATTEMPT_TIMEOUT, timeout), left());
         Call next = call.withWait(waits.next());
         var extensible = new AttemptLimit(
-                limit.plus(next.idleTime()), () -> Durations.min(Transport.ATTEMPT_TIMEOUT, left()), call.stopping());
+                limit.plus(next.idleTime()), () -> Durations.min(Transport.ATTEMPT_TIMEOUT, left()), stopping());
         return transport.attempt(next, kind, extensible, cancellation, mayReauthenticate);
+    }
+
+    /** If the cluster may only be slow, shortened attempts would all fail. */
+    private Cancellation stopping() {
+        Duration elapsed = Duration.ofNanos(System.nanoTime() - startNanos);
+        Duration longest = Durations.max(elapsed, transport.probeInterval().get());
+        return longest.compareTo(AttemptLimit.HURRIED) < 0 ? call.stopping() : new Cancellation();
     }
 
     private CompletableFuture<Optional<Response>> afterFailure(RuntimeException error) {
