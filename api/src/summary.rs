@@ -199,7 +199,7 @@ pub struct AttentionItem {
     /// When the problem began, or the oldest affected work arrived. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Instant>,
-    /// The name of the subscription, if it is about a subscription's lost messages.
+    /// The name of the subscription, if the problem is about one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscription: Option<String>,
     /// The number of messages that were lost since the problem began. Absent if it is unknown.

@@ -400,7 +400,8 @@ impl Backoff {
     }
 
     /// Returns a delay that is up to half as long again, and stays within `min..=max`. Near `max`, it can be shorter.
-    fn jittered(&self, id: MessageId, deliveries: u32) -> Millis {
+    #[must_use]
+    pub fn jittered(&self, id: MessageId, deliveries: u32) -> Millis {
         let longest = (self.after(deliveries).0 * 3 / 2).min(self.max.0);
         let shortest = (longest * 2).div_ceil(3).max(self.min.0);
         let seed = id.bytes().into_iter().chain(deliveries.to_le_bytes());

@@ -89,24 +89,32 @@ async fn a_stalled_request_does_not_keep_a_stopping_feed_from_settling_other_job
     }
 }
 
+/// Returns the reason of the only nack, after checking that it has the backoff of the third delivery.
+fn reason_of_counted_nack(fake: &Fake) -> String {
+    let [nack] = &settled(fake)[..] else { panic!("{:?}", settled(fake)) };
+    let (delay, reason) = nack.strip_prefix("nack?delay=").unwrap().split_once("s&reason=").unwrap();
+    assert!((2.6..=4.0).contains(&delay.parse::<f64>().unwrap()), "{nack}");
+    reason.to_owned()
+}
+
 #[tokio::test]
 async fn a_panic_is_a_counted_failure() {
-    let expected = ["nack?delay=4s&reason=the%20handler%20panicked"];
+    let expected = "the%20handler%20panicked";
     let (fake, queue) = one_message(denied).await;
     let stopped = queue.worker().run(async |_| -> Result<(), Error> { panic!("in the future") }).await;
     assert_eq!(stopped.unwrap_err().error_code(), Some(ErrorCode::PermissionDenied));
-    assert_eq!(settled(&fake), expected);
+    assert_eq!(reason_of_counted_nack(&fake), expected);
 
     let (fake, queue) = one_message(denied).await;
     queue.worker().run(|_| -> Ready<Result<(), Error>> { panic!("before it") }).await.unwrap_err();
-    assert_eq!(settled(&fake), expected);
+    assert_eq!(reason_of_counted_nack(&fake), expected);
 }
 
 #[tokio::test]
 async fn a_long_error_is_cut_to_one_line_of_whole_characters() {
     let (fake, queue) = one_message(denied).await;
     queue.worker().run(async |_| Err(format!("a\nb{}", "é".repeat(600)))).await.unwrap_err();
-    assert_eq!(settled(&fake), [format!("nack?delay=4s&reason=a%20b{}", "%C3%A9".repeat(254))]);
+    assert_eq!(reason_of_counted_nack(&fake), format!("a%20b{}", "%C3%A9".repeat(254)));
 }
 
 #[tokio::test]

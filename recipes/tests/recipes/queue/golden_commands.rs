@@ -194,6 +194,7 @@ impl GoldenCommands for Commands {
                 if *is_new { "configured" } else { "configured anew" }.into()
             }
             queue::Outcome::Expedited { count, .. } => format!("expedited {count}"),
+            queue::Outcome::Examined { ids, count } => format!("affected {count} of {ids}"),
             queue::Outcome::Done => "done".into(),
             queue::Outcome::Controlled { generation: number, released, items: count } => {
                 format!("generation={number} items={count}{}", if *released { " released" } else { "" })

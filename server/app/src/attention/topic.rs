@@ -196,7 +196,12 @@ fn lag(
         quoted(&name.name),
         subject.command("subscription ls")
     );
-    (since <= cutoff.time).then(|| subject.problem(kind, Some(since), &text))
+    (since <= cutoff.time).then(|| of_subscription(name, subject.problem(kind, Some(since), &text)))
+}
+
+fn of_subscription(name: &SubscriptionName, mut problem: AttentionItem) -> AttentionItem {
+    problem.subscription = Some(name.name.to_string());
+    problem
 }
 
 fn lost_messages(
@@ -219,8 +224,7 @@ fn lost_messages(
         "has a subscription, {}, that has lost {messages} to retention or a TTL. {remedy}, or keep messages longer.",
         quoted(&name.name)
     );
-    let mut problem = subject.problem(Kind::DroppedMessages, since, &text);
-    problem.subscription = Some(name.name.to_string());
+    let problem = of_subscription(name, subject.problem(Kind::DroppedMessages, since, &text));
 
     let command =
         |words: &str| subject.command(&format!("{words} --subscription={}", shell_word(&name.name)));
@@ -244,8 +248,10 @@ fn dead_letters(
 
     // Subscriptions share that topic, and the dead letters of this one may be gone.
     let origin = topic::message(view, &holder, seq).and_then(|it| it.message.dead).map(|it| it.subscription);
+    let origin = origin.filter(|origin| origin.subject == name.subject);
+    let concerned = origin.as_ref().unwrap_or(name);
     let source = origin
-        .filter(|origin| origin.subject == name.subject)
+        .as_ref()
         .map_or_default(|origin| format!(", the oldest from the subscription {}", quoted(&origin.name)));
 
     if named.is_some() {
@@ -253,7 +259,7 @@ fn dead_letters(
         let text = format!(
             "has had dead letters{source}. Read them in the subscription's dead_letter topic, and fix the cause."
         );
-        return Some(subject.problem(Kind::DeadLetters, None, &text));
+        return Some(of_subscription(concerned, subject.problem(Kind::DeadLetters, None, &text)));
     }
 
     let text = format!(
@@ -262,5 +268,5 @@ fn dead_letters(
         Subject::new(topic::NAME, &holder).command("sub --from first"),
         quoted(&holder)
     );
-    Some(subject.problem(Kind::DeadLetters, Some(since), &text))
+    Some(of_subscription(concerned, subject.problem(Kind::DeadLetters, Some(since), &text)))
 }

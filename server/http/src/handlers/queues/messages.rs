@@ -12,7 +12,7 @@ use coracle_store::limits::VALUE_BYTES;
 use coracle_store::{Event, Selection, View};
 use serde::{Serialize, Serializer};
 
-use super::selector::{SelectorParams, State};
+use super::selector::{SelectorParams, StateParam};
 use super::{body, receipt};
 use crate::endpoint::operation::documented_as;
 use crate::handlers::prelude::*;
@@ -82,7 +82,7 @@ async fn messages(
     let list = format!("{selector:?}{generation:?}{id:?}");
 
     // The queue's settings name its dead-letter queue, and decide whether its ready messages can be watched.
-    let is_dead = selector.state == Some(State::Dead);
+    let is_dead = selector.state == Some(StateParam::Dead);
     if is_dead || mode.watch.is_some() {
         let freshness = mode.watch.as_ref().map_or(mode.read.freshness, |watch| watch.stream.freshness);
         call.await_freshness(&QUEUES.selection(&name)?, freshness).await?;

@@ -11,7 +11,7 @@ use crate::handlers::shared::filter;
 
 /// The state of a message, or that it is a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
+pub enum StateParam {
     Ready,
     Blocked,
     Delayed,
@@ -20,7 +20,7 @@ pub enum State {
     Dead,
 }
 
-words!(State {
+words!(StateParam {
     "ready" => Ready, "blocked" => Blocked, "delayed" => Delayed, "in_flight" => InFlight, "held" => Held, "dead" => Dead,
 });
 words!(WaitingFor {
@@ -31,7 +31,7 @@ words!(WaitingFor {
 params! { #[derive(Debug, Default, PartialEq)] struct SelectorParams {
     /// Select only messages in this state. `ready` lists them in delivery order, and `dead` selects those of the
     /// dead-letter queue.
-    state: Option<State>,
+    state: Option<StateParam>,
     /// Select only the messages that wait for this.
     waiting_for: Option<WaitingFor> = param().not_for_watch(),
     /// Select only the messages of this group, and the dead letters that belonged to it.
@@ -49,7 +49,7 @@ params! { #[derive(Debug, Default, PartialEq)] struct SelectorParams {
 impl SelectorParams {
     /// Selects messages of the queue `name` or of its dead-letter queue, by this node's state.
     pub async fn select(self, call: &mut Context, name: &str) -> HandlerResult<Selected> {
-        let queue = if self.state == Some(State::Dead) {
+        let queue = if self.state == Some(StateParam::Dead) {
             app::dead_letters(&call.state, name)
         } else {
             name.to_owned()
@@ -62,7 +62,7 @@ impl SelectorParams {
         call.require(|| Verb::Read.on(auth::object(queue::RESOURCE_TYPE, queue))).await?;
 
         let Self { state, waiting_for, group, dedup_id, contains, until } = self;
-        let state = state.and_then(State::kind).or(waiting_for.map(state_while));
+        let state = state.and_then(StateParam::kind).or(waiting_for.map(state_while));
         // An unset shell variable must not make a write select everything.
         if contains.as_deref() == Some("") && call.endpoint.method == http::Method::POST {
             return Err(bad_query("contains", "must not be empty"));
@@ -76,7 +76,7 @@ impl SelectorParams {
     }
 }
 
-impl State {
+impl StateParam {
     fn kind(self) -> Option<MessageStateKind> {
         match self {
             Self::Ready => Some(MessageStateKind::Ready),

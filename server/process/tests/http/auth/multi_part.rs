@@ -131,7 +131,7 @@ async fn automatic_actions_need_the_permissions_of_the_configuring_client() {
     // Dead letters that lie elsewhere, and some that have come from elsewhere.
     admin.expect_ok("PUT /v1/queues/a.away", r#"{"dead_letter":"b.x"}"#).await;
     team.expect_denied("read queues/b.x", "GET /v1/queues/a.away/messages?state=dead", "").await;
-    team.expect_denied("write queues/b.x", "POST /v1/queues/a.away/redrive", "").await;
+    team.expect_denied("read queues/b.x", "POST /v1/queues/a.away/redrive", "").await;
     admin.expect_ok("PUT /v1/queues/b.q", r#"{"dead_letter":"a.q.dead"}"#).await;
     admin.expect_ok("POST /v1/queues/b.q/messages", "v").await;
     let received = admin.expect_ok("POST /v1/queues/b.q/receive", "").await;
