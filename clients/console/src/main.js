@@ -4,7 +4,7 @@ import { account, forget, identify, logOut } from './api/account.js';
 import { ApiError } from './api/http.js';
 import { follow } from './live/follow.js';
 import { Visit } from './live/visit.js';
-import { href, parseRoute } from './router.js';
+import { href, parseRoute, setParams } from './router.js';
 import { screenFor, titleOf, visibleSections } from './sections.js';
 import { h, render } from './ui/dom.js';
 import { shell } from './ui/shell.js';
@@ -187,7 +187,14 @@ addEventListener('hashchange', () => void navigate());
 document.addEventListener('visibilitychange', reconnect);
 addEventListener('pagehide', () => follow(null));
 addEventListener('pageshow', reconnect);
-addEventListener('outdated', () => void visit?.load());
+addEventListener('performed', (event) => {
+  if (!visit) return;
+  visit.result = /** @type {CustomEvent<import('./ui/dom.js').View>} */ (event).detail;
+  // Later pages are read at the revision of the first, so they would still show what is now gone.
+  if (visit.result && visit.route.params.has('cursor')) setParams({});
+  else void visit.load();
+  redraw();
+});
 addEventListener('beforeunload', (event) => {
   if (interrupted || hasUnsavedWork()) event.preventDefault();
 });

@@ -202,3 +202,22 @@ withoutAuth('lists the busy consumers, and keeps the buttons of a wide table in 
   assert.ok(button.x + button.width <= table.x + table.width);
   await api.delete('/v1/queues/q-wide');
 });
+
+withoutAuth('deletes the selected messages that still exist, and says so in view', async ({ api, open }) => {
+  const items = Array.from({ length: 45 }, (_, n) => ({ value: `job <${n}>` }));
+  const sent = await api.post('/v1/queues/q-scrolled/messages?batch=true', { items });
+  const page = await open('#/queues/q-scrolled', { height: 400 });
+  for (const { id } of sent.items.slice(0, 3)) await page.getByLabel(`Select ${id}`, { exact: true }).check();
+  await click(page, 'Delete selected');
+  await api.delete(`/v1/queues/q-scrolled/messages/${sent.items[0].id}`);
+  await confirm(page, 'Delete');
+  await sees(page, `Deleted 2 messages. ${sent.items[0].id} was already gone.`);
+
+  await click(page.getByRole('row').filter({ hasText: 'job <44>' }), 'Delete');
+  await confirm(page, 'Delete');
+  const { y } = await page.getByText('Deleted 1 message.').boundingBox();
+  assert.ok(y >= 0 && y < 400, `the result is at ${y}`);
+  await click(page, 'Close');
+  await seesNo(page, 'Deleted 1 message.');
+  assert.equal((await api.get('/v1/queues/q-scrolled')).length, 41);
+});

@@ -18,10 +18,10 @@ export class Reader {
   dependsOnTime = false;
 
   /**
-   * @param {AbortSignal} signal
-   * @param {boolean} stale Whether to read the node's local copy, which works without a leader.
+   * @param {AbortSignal} [signal]
+   * @param {boolean} [stale] Whether to read the node's local copy, which works without a leader.
    */
-  constructor(signal, stale) {
+  constructor(signal = new AbortController().signal, stale = false) {
     this.signal = signal;
     this.stale = stale;
   }

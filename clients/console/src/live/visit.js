@@ -56,6 +56,8 @@ export class Visit {
   loaded = null;
   /** Why the last load failed. @type {Error | null} */
   error = null;
+  /** What the user's last action did. @type {View} */
+  result = null;
   /** While true, changes are noted but not loaded. */
   isPaused = false;
   /** While true, loads read the node's local copy at once, instead of first waiting for a leader. */

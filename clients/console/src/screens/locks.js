@@ -3,6 +3,7 @@
 import { may } from '../api/account.js';
 import { path } from '../api/http.js';
 import { durationMs } from '../ui/format.js';
+import { actionButton } from '../ui/result.js';
 import { facts, hint, notice, relativeTime } from '../ui/text.js';
 import { breakLock } from './claims/break-lock.js';
 import { claimScreens } from './claims/kind.js';
@@ -26,10 +27,10 @@ export const screenFor = claimScreens({
   absent: ' is free. A lock exists only while it is held or configured.',
   columns: [],
   details,
-  action: (claims) =>
-    claims.holders.length > 0 && may('break', 'locks', claims.name)
-      ? { label: 'Break lock', run: () => breakLock(claims) }
-      : null,
+  actions: (claims) =>
+    claims.holders.length > 0 &&
+    may('break', 'locks', claims.name) &&
+    actionButton('Break lock', () => breakLock(claims), { class: 'danger' }),
 });
 
 /** @type {(claims: import('./claims/state.js').Claims) => View} */

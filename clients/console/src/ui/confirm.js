@@ -17,15 +17,15 @@ import { notice } from './text.js';
  * @property {boolean} [isDestructive]
  * @property {import('./fields.js').Field[]} [fields]
  * @property {() => Promise<string | false>} [obstacle] Checks for a reason not to send, if a request has no precondition.
- * @property {(values: import('./fields.js').Values) => Request[]} requests These are sent in order, up to the first failure.
- * @property {string[]} [handles] Error codes that close the dialog, because the caller deals with them.
+ * @property {(values: import('./fields.js').Values) => Request[]} requests These are sent in order, up to the first failure that the caller does not handle.
+ * @property {string[]} [handles] Error codes that the caller deals with. Such an error counts as a response.
  */
 /** @typedef {{ responses: unknown[], error?: ApiError }} Outcome */
 
 const TIMEOUT_MS = 30_000;
 
 /**
- * Resolves when the dialog closes: to the response bodies, with `error` if it is one that the caller handles, or to
+ * Resolves when the dialog closes: to the responses, with the first handled one that is an error as `error`, or to
  * `null` if the action was cancelled or failed. Some requests may have been applied even then, so always reload.
  * @type {(action: Action) => Promise<Outcome | null>}
  */
@@ -67,16 +67,12 @@ export function confirmAction(action) {
     const requests = action.requests(values);
     try {
       for (const request of requests.slice(responses.length)) {
-        const headers = { ...request.headers, 'Idempotency-Key': idempotencyKey };
-        responses.push(
-          await readJson(await send({ ...request, headers }, account.token, AbortSignal.timeout(TIMEOUT_MS))),
-        );
+        responses.push(await sendOne(request, idempotencyKey, action.handles));
         [idempotencyKey, isUnknown] = [randomKey(), false];
       }
-      outcome = { responses };
+      outcome = { responses, error: responses.find((it) => it instanceof ApiError) };
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
-      if (action.handles?.includes(error.code)) outcome = { responses, error };
       // A retry that was turned away before its key was looked up reveals nothing about the earlier attempt.
       isUnknown = isUncertain(error) || (isUnknown && (error.isTemporary || [401, 403].includes(error.status)));
       // A retry with the same key is applied at most once. After a rejection, it would only repeat the rejection.
@@ -147,6 +143,17 @@ export function confirmAction(action) {
       resolve(outcome);
     };
   });
+}
+
+/** @type {(request: Request, idempotencyKey: string, handles?: string[]) => Promise<unknown>} */
+async function sendOne(request, idempotencyKey, handles = []) {
+  const headers = { ...request.headers, 'Idempotency-Key': idempotencyKey };
+  try {
+    return await readJson(await send({ ...request, headers }, account.token, AbortSignal.timeout(TIMEOUT_MS)));
+  } catch (error) {
+    if (error instanceof ApiError && handles.includes(error.code)) return error;
+    throw error;
+  }
 }
 
 /** A double click that opens a dialog must not also confirm it. @type {(event: MouseEvent) => void} */

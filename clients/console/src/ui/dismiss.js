@@ -4,6 +4,7 @@ import { may } from '../api/account.js';
 import { confirmAction } from './confirm.js';
 import { h } from './dom.js';
 import { plural } from './format.js';
+import { actionButton } from './result.js';
 import { name } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
@@ -14,8 +15,8 @@ export function dismissButton(problem) {
   if (!problem.dismissible || !mayDismiss(problem)) return null;
 
   const subject = problem.subscription ?? problem.name ?? `the unlisted ${problem.family}`;
-  const onclick = () => dismiss(problem, subject);
-  return [' ', h('button', { type: 'button', 'aria-label': `Dismiss the problem of ${subject}`, onclick }, 'Dismiss')];
+  const label = `Dismiss the problem of ${subject}`;
+  return [' ', actionButton('Dismiss', () => dismiss(problem, subject), { 'aria-label': label })];
 }
 
 /** A problem without a name needs the permission on all names. @type {(problem: Problem) => boolean} */
@@ -24,7 +25,7 @@ function mayDismiss({ family = '', name: object = '', subscription }) {
   return may('configure', 'subscriptions', subscription ? `${object}/${subscription}` : '');
 }
 
-/** @type {(problem: Problem, subject: string) => Promise<void>} */
+/** @type {(problem: Problem, subject: string) => Promise<View>} */
 async function dismiss({ family, name: object, subscription, lost }, subject) {
   const params = object === undefined ? { family, unlisted: 'true' } : { family, name: object, subscription };
   await confirmAction({
@@ -39,7 +40,5 @@ async function dismiss({ family, name: object, subscription, lost }, subject) {
     isDestructive: true,
     requests: () => [{ method: 'POST', path: 'v1/attention/dismiss', params }],
   });
-
-  // The change stream does not announce a dismissal.
-  dispatchEvent(new Event('outdated'));
+  return null;
 }

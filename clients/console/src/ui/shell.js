@@ -6,7 +6,7 @@ import { href, hrefWith } from '../router.js';
 import { visibleSections } from '../sections.js';
 import { h } from './dom.js';
 import { duration } from './format.js';
-import { badge, name, notice } from './text.js';
+import { badge, button, name, notice } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
 /** @typedef {import('../live/visit.js').Visit} Visit */
@@ -34,6 +34,10 @@ export function shell(visit, connection, { togglePause, signOut }) {
   const isOffline = connection.state === 'offline' && !connection.isPaused;
   const failure = visit.error instanceof ApiError && visit.error.isTemporary ? null : visit.error;
   const isForbidden = failure instanceof ApiError && failure.status === 403;
+  const closeResult = () => {
+    visit.result = null;
+    visit.redraw();
+  };
   return [
     h('button.skip', { type: 'button', onclick: () => document.querySelector('main')?.focus() }, 'Skip to content'),
     h(
@@ -64,9 +68,14 @@ export function shell(visit, connection, { togglePause, signOut }) {
       { tabindex: -1, 'aria-busy': String(!visit.loaded && !visit.error) },
       h(
         'div.notices',
-        { role: 'alert' },
-        isOffline && !isForbidden ? offlineNotice(visit, connection) : loadNotice(visit),
-        failure && failureNotice(failure, visit),
+        null,
+        h(
+          'div',
+          { role: 'alert' },
+          isOffline && !isForbidden ? offlineNotice(visit, connection) : loadNotice(visit),
+          failure && failureNotice(failure, visit),
+        ),
+        h('div.result', { role: 'status' }, visit.result, visit.result && button('Close', closeResult, 'quiet')),
       ),
       // A page that cannot be loaded again is still useful, unless the user has lost access to it.
       !isForbidden &&

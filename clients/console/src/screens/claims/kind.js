@@ -17,8 +17,7 @@ import { objectScreen } from './object.js';
  * @property {string} absent Completes the sentence about an object that does not exist.
  * @property {import('../../ui/table.js').Column<Claims>[]} columns Further columns of the list.
  * @property {(claims: Claims) => View} details What the object's screen shows below its sentence.
- * @property {(claims: Claims) => { label: string, run: () => Promise<View> } | null} [action] A button, if the user may
- *   use it. `run` resolves to a notice of the result.
+ * @property {(claims: Claims) => View} [actions] The buttons that the user may use.
  */
 
 /** @type {(kind: Kind) => (route: import('../../router.js').Route) => import('../../live/visit.js').AnyScreen} */

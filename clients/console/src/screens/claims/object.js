@@ -7,7 +7,7 @@ import { h } from '../../ui/dom.js';
 import { count } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
-import { age, answer, badge, button, heading, hint, name, ownerLink, section } from '../../ui/text.js';
+import { age, answer, badge, heading, hint, name, ownerLink, section } from '../../ui/text.js';
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { chainSection } from './chain.js';
 import { affectsEtcdClaim, etcdHint, etcdWarning, isClaimedThroughEtcd } from './etcd.js';
@@ -22,14 +22,14 @@ import { affectsGraph, emptyGraph, followWaits, waitsOf } from './wait-graph.js'
 /** @typedef {import('./state.js').Claims} Claims */
 /** @typedef {import('./kind.js').Kind} Kind */
 /** @typedef {import('./wait-graph.js').WaitGraph} WaitGraph */
-/** @typedef {import('./rows.js').RowLimits & { result: View }} Local */
+/** @typedef {import('./rows.js').RowLimits} Local */
 /** @typedef {import('../../live/visit.js').Context<Local>} Context */
 
 /** @type {(kind: Kind) => import('../../live/visit.js').AnyScreen} */
 export function objectScreen(kind) {
   return defineScreen({
     /** @type {() => Local} */
-    local: () => ({ rowLimits: {}, result: null }),
+    local: () => ({ rowLimits: {} }),
 
     async load(reader, route) {
       const object = { family: kind.family, name: route.path.join('/') };
@@ -56,12 +56,11 @@ export function objectScreen(kind) {
       return [
         heading(object.name, {
           parents: [[kind.title, href([kind.family])]],
-          actions: claims && actionButton(kind, claims, context),
+          actions: claims && kind.actions?.(claims),
         }),
         answer(claims ? sentence(claims, name(object.name)) : [name(object.name), kind.absent]),
         problemPanel(problems),
         isEtcdClaim && etcdWarning(object),
-        h('div', { role: 'status' }, context.local.result),
         claims && kind.details(claims),
         isUnused && !claims?.semaphore && empty(kind.example.sentence, kind.example.request(object.name)),
         claims && [
@@ -84,18 +83,6 @@ function chainRoots({ waiters, holders }) {
 /** Candidates wait routinely, so an election has a chain only if its leader waits. @type {(claims: Claims, graph: WaitGraph) => boolean} */
 function hasChain({ election, waiting, holders }, graph) {
   return (waiting > 0 && !election) || holders.some((it) => waitsOf(graph, it.session).length > 0);
-}
-
-/** @type {(kind: Kind, claims: Claims, context: Context) => View} */
-function actionButton(kind, claims, { local, reload }) {
-  const action = kind.action?.(claims);
-  if (!action) return null;
-  /** @type {() => Promise<void>} */
-  const run = async () => {
-    local.result = await action.run();
-    reload();
-  };
-  return button(action.label, run, 'danger');
 }
 
 /** The columns for what a claim asks for. @type {(claims: Claims) => (import('../../ui/table.js').Column<Claim> | false)[]} */

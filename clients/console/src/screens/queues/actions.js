@@ -6,14 +6,13 @@ import { Reader } from '../../api/reader.js';
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
 import { count, plural } from '../../ui/format.js';
+import { actionButton } from '../../ui/result.js';
 import { name, notice, series } from '../../ui/text.js';
 import { isDeadLetterName } from './reads.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['QueueMessage']} Message */
 /** @typedef {import('../../ui/dom.js').View} View */
-/** The result of the last action, and the IDs of the selected messages. @typedef {{ result: View, selected: Set<string> }} ActionState */
-/** @typedef {import('../../live/visit.js').Context<ActionState>} Context */
 
 const SKIP_REASONS = new Map([
   ['not_found', 'is no longer in the dead-letter queue'],
@@ -36,7 +35,18 @@ export async function setPaused(queueName, isPausing) {
   return null;
 }
 
-/** `holder` is the queue that a message is in. @type {(holder: string, message: Message) => boolean} */
+/** The buttons that the user's roles allow. `holder` is the queue that the message is in. @type {(holder: string, message: Message) => View[]} */
+export function messageButtons(holder, message) {
+  const mayWrite = may('write', 'queues', holder);
+  return [
+    mayRetry(holder, message) && actionButton('Retry', () => retry(holder, [message])),
+    mayWrite && message.state === 'delayed' && actionButton('Run now', () => expedite(holder, message.id)),
+    mayWrite && message.state === 'in_flight' && actionButton('Requeue', () => requeue(holder, message)),
+    may('purge', 'queues', holder) && actionButton('Delete', () => remove(holder, [message]), { class: 'danger' }),
+  ].filter(Boolean);
+}
+
+/** @type {(holder: string, message: Message) => boolean} */
 export function mayRetry(holder, { dead }) {
   return dead !== undefined && may('write', 'queues', holder) && may('write', 'queues', dead.queue);
 }
@@ -98,11 +108,6 @@ function retried(responses) {
   );
 }
 
-/** @type {(holder: string, message: Message) => boolean} */
-export function mayExpedite(holder, { state }) {
-  return state === 'delayed' && may('write', 'queues', holder);
-}
-
 /** Without an ID, all delayed messages run. @type {(holder: string, id?: string) => Promise<View>} */
 export async function expedite(holder, id) {
   const outcome = await confirmAction({
@@ -119,23 +124,11 @@ export async function expedite(holder, id) {
   return notice(result.count > 0 ? 'ok' : 'warn', `Ended the delay of ${plural(result.count, 'message')}.`);
 }
 
-/** @type {(holder: string, message: Message) => boolean} */
-export function mayRequeue(holder, { state }) {
-  return state === 'in_flight' && may('write', 'queues', holder);
-}
-
 /** Ends the delivery that was shown, and no later one. @type {(holder: string, shown: Message) => Promise<View>} */
-export async function requeue(holder, { id, since }) {
+async function requeue(holder, { id, since }) {
   const ended = notice('warn', `Nothing was requeued, because that delivery of message ${id} has already ended.`);
   /** @type {Message | null} */
-  let current;
-  try {
-    const reader = new Reader(new AbortController().signal, false);
-    current = await reader.find(path`v1/queues/${holder}/messages/${id}`, { with_receipt: true });
-  } catch (error) {
-    if (!(error instanceof ApiError)) throw error;
-    return notice('bad', `Nothing was requeued: ${error.message}`);
-  }
+  const current = await new Reader().find(path`v1/queues/${holder}/messages/${id}`, { with_receipt: true });
   const receipt = current?.since === since && current?.receipt;
   if (!receipt) return ended;
   const outcome = await confirmAction({
@@ -169,13 +162,11 @@ export async function remove(holder, messages) {
     handles: ['message_not_found'],
   });
   if (!outcome) return null;
-  const deleted = outcome.responses.length;
-  if (!outcome.error) return notice('ok', `Deleted ${plural(deleted, 'message')}.`);
-  const left = messages.length - deleted - 1;
+
+  const gone = messages.filter((_, index) => outcome.responses[index] instanceof ApiError).map((it) => it.id);
   return notice(
-    'warn',
-    `Deleted ${plural(deleted, 'message')}. Message ${messages[deleted].id} was already gone`,
-    left > 0 && `, so ${plural(left, 'later message was', 'later messages were')} not deleted`,
-    '.',
+    gone.length > 0 ? 'warn' : 'ok',
+    `Deleted ${plural(messages.length - gone.length, 'message')}.`,
+    gone.length > 0 && [' ', series(gone), gone.length === 1 ? ' was' : ' were', ' already gone.'],
   );
 }

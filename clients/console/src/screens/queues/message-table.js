@@ -4,14 +4,16 @@ import { may } from '../../api/account.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { bytes, count } from '../../ui/format.js';
-import { perform } from '../../ui/result.js';
+import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
-import { age, badge, button, name, objectLink, ownerLink, prose, relativeTime } from '../../ui/text.js';
+import { age, badge, name, objectLink, ownerLink, prose, relativeTime } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
-import { expedite, mayExpedite, mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
+import { mayRetry, messageButtons, remove, retry } from './actions.js';
 
 /** @typedef {import('./actions.js').Message} Message */
 /** @typedef {import('../../ui/dom.js').View} View */
+/** The IDs of the selected messages. @typedef {{ selected: Set<string> }} Selection */
+/** @typedef {import('../../live/visit.js').Context<Selection>} Context */
 
 /** The reasons that the server gives itself. Any other is a consumer's text. */
 const DEATHS = new Map([
@@ -57,7 +59,7 @@ function stateCell(message) {
  * @param {string} label
  * @param {string} holder The queue that the messages are in.
  * @param {Message[]} messages
- * @param {import('./actions.js').Context} context
+ * @param {Context} context
  * @param {View} [moreButtons]
  * @returns {View}
  */
@@ -79,18 +81,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
   };
   /** @type {(text: string, action: typeof retry, isEnabled: boolean) => View} */
   const bulkButton = (text, action, isEnabled) =>
-    h(
-      'button',
-      { key: text, type: 'button', disabled: !isEnabled, onclick: () => perform(context, action(holder, chosen)) },
-      text,
-    );
-  /** @type {(message: Message) => View} */
-  const rowButtons = (message) => [
-    mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message]))),
-    mayExpedite(holder, message) && button('Run now', () => perform(context, expedite(holder, message.id))),
-    mayRequeue(holder, message) && button('Requeue', () => perform(context, requeue(holder, message))),
-    mayDelete && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
-  ];
+    actionButton(text, () => action(holder, chosen), { disabled: !isEnabled });
 
   const areDead = messages.every((it) => it.dead);
   const some = (/** @type {(message: Message) => unknown} */ test) => messages.some(test);
@@ -149,10 +140,10 @@ export function messageTable(label, holder, messages, context, moreButtons) {
       some((it) => it.priority) && { label: 'Priority', kind: 'number', cell: (it) => it.priority ?? 0 },
       { label: 'Deliveries', kind: 'number', cell: (it) => count((it.dead ?? it).deliveries) },
       { label: areDead ? 'Dead for' : 'Age', kind: 'number', cell: (it) => age(it.sent) },
-      (isSelectable || some((it) => mayRequeue(holder, it) || mayExpedite(holder, it))) && {
+      some((it) => messageButtons(holder, it).length) && {
         label: 'Actions',
         kind: 'actions',
-        cell: rowButtons,
+        cell: (it) => messageButtons(holder, it),
       },
     ]),
   ];

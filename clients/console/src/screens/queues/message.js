@@ -5,11 +5,10 @@ import { defineScreen } from '../../live/visit.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { bytes, count } from '../../ui/format.js';
-import { perform, resultView } from '../../ui/result.js';
-import { answer, button, facts, heading, name, objectLink, prose, relativeTime, section } from '../../ui/text.js';
+import { answer, facts, heading, name, objectLink, prose, relativeTime, section } from '../../ui/text.js';
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { valueBlock } from '../../ui/value.js';
-import { expedite, mayExpedite, mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
+import { messageButtons } from './actions.js';
 import { explainAbsence, explainDeadLetter, explainMessage, loadAhead } from './explanation.js';
 import { messageLink } from './message-table.js';
 import { findMessages, hasReadableDeadLetters, mayAffect, readQueue } from './reads.js';
@@ -21,9 +20,6 @@ import { findMessages, hasReadableDeadLetters, mayAffect, readQueue } from './re
 const VALUE_BYTES = 64 * 1024;
 
 export const messageScreen = defineScreen({
-  /** @type {() => import('./actions.js').ActionState} */
-  local: () => ({ result: null, selected: new Set() }),
-
   async load(reader, { path: [queueName, id] }) {
     const lookup = { id, limit: 1, preview: VALUE_BYTES };
     // The reads follow the way that a message takes, so one that moves meanwhile is still found.
@@ -48,28 +44,21 @@ export const messageScreen = defineScreen({
 
   dependsOn: (family, changed, _, state) => mayAffect(state, family, changed),
 
-  view(data, context) {
+  view(data) {
     const { queueName, queue, deadName, id, message, holder, isSearched, ahead, history, filter } = data;
-    const actions = message && [
-      mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message])), 'primary'),
-      mayExpedite(holder, message) && button('Run now', () => perform(context, expedite(holder, message.id))),
-      mayRequeue(holder, message) && button('Requeue', () => perform(context, requeue(holder, message))),
-      may('purge', 'queues', holder) && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
-    ];
     return [
       heading(`Message ${id}`, {
         parents: [
           ['Queues', href(['queues'])],
           [queueName, href(['queues', queueName])],
         ],
-        actions,
+        actions: message && messageButtons(holder, message),
       }),
       answer(
         message?.dead && [explainDeadLetter(message, message.dead), ' '],
         message && isLive(message) && holder === queueName && queue && explainMessage(message, queue, ahead),
         !message && explainAbsence(history.items, deadName === null ? null : { name: deadName, isSearched }),
       ),
-      resultView(context.local),
       message && [messageFacts(message, holder, queue?.config.max_deliveries), section('Value', valueBlock(message))],
       recentEvents(history, filter),
     ];

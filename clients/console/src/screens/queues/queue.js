@@ -11,20 +11,8 @@ import { pager, searchBox, tabs, toolbar } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
 import { bytes, clockTime, count, duration, perSecond, plural } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
-import { perform, resultView } from '../../ui/result.js';
-import {
-  age,
-  answer,
-  button,
-  facts,
-  heading,
-  hint,
-  name,
-  objectLink,
-  ownerLink,
-  section,
-  series,
-} from '../../ui/text.js';
+import { actionButton } from '../../ui/result.js';
+import { age, answer, facts, heading, hint, name, objectLink, ownerLink, section, series } from '../../ui/text.js';
 import { expedite, retryAll, setPaused } from './actions.js';
 import { FIGURES, readingOf } from './activity.js';
 import { backlogBar, backlogSize } from './backlog.js';
@@ -41,7 +29,7 @@ import { sendMessage } from './send.js';
 /** @typedef {import('./reads.js').Messages} Messages */
 /** @typedef {import('./reads.js').Queue} Queue */
 /** @typedef {import('./reads.js').QueueState} QueueState */
-/** @typedef {import('./actions.js').Context} Context */
+/** @typedef {import('./message-table.js').Context} Context */
 
 /** One request can retry up to 50 messages, so a page must not have more. */
 const PAGE_SIZE = 50;
@@ -57,8 +45,8 @@ const STATES = /** @type {const} */ ([
 ]);
 
 export const queueScreen = defineScreen({
-  /** @type {() => import('./actions.js').ActionState & { recording: Recording }} */
-  local: () => ({ result: null, selected: new Set(), recording: new Recording() }),
+  /** @type {() => import('./message-table.js').Selection & { recording: Recording }} */
+  local: () => ({ selected: new Set(), recording: new Recording() }),
 
   async load(reader, { path: [queueName], params }, local) {
     const [queueState, problems, sources] = await Promise.all([
@@ -97,7 +85,7 @@ export const queueScreen = defineScreen({
       dead > 0 ? 'is empty.' : 'does not exist. A queue that was never configured exists only while it is in use.';
     const shown = route.params.get('state');
     return [
-      heading(queueName, { parents: [['Queues', href(['queues'])]], actions: buttons(data, context) }),
+      heading(queueName, { parents: [['Queues', href(['queues'])]], actions: buttons(data) }),
       answer(
         name(queueName),
         ' ',
@@ -111,7 +99,6 @@ export const queueScreen = defineScreen({
         others.map(({ sentence }) => ['It ', sentence, ' ']),
       ),
       problemPanel(problems),
-      resultView(local),
       queue && throughput(queue, local.recording),
       activityCharts(local.recording, FIGURES, context.redraw),
       busyConsumers(data, data.deliveries),
@@ -125,8 +112,8 @@ export const queueScreen = defineScreen({
   },
 });
 
-/** @type {(state: QueueState, context: Context) => View} */
-function buttons({ queueName, queue }, context) {
+/** @type {(state: QueueState) => View} */
+function buttons({ queueName, queue }) {
   const mayWrite = may('write', 'queues', queueName);
   const { barrier, paused: isPaused } = queue?.config ?? {};
   const filling = queue?.filling;
@@ -135,11 +122,11 @@ function buttons({ queueName, queue }, context) {
       barrier &&
       filling &&
       filling.items > 0 &&
-      button('Release now', () => perform(context, release(queueName, barrier, filling)), 'danger'),
-    mayWrite && button('Send message', () => perform(context, sendMessage(queueName, queue))),
+      actionButton('Release now', () => release(queueName, barrier, filling), { class: 'danger' }),
+    mayWrite && actionButton('Send message', () => sendMessage(queueName, queue)),
     queue &&
       may('configure', 'queues', queueName) &&
-      button(isPaused ? 'Resume' : 'Pause', () => perform(context, setPaused(queueName, !isPaused))),
+      actionButton(isPaused ? 'Resume' : 'Pause', () => setPaused(queueName, !isPaused)),
   ];
 }
 
@@ -241,9 +228,8 @@ function messageSection({ queueName, queue }, page, context) {
   const all =
     isDeadLetterName(queueName) &&
     mayWrite &&
-    button('Retry all', () => perform(context, retryAll(queueName, queueName, queue?.length ?? 0)));
-  const runAll =
-    Boolean(queue?.delayed) && mayWrite && button('Run all now', () => perform(context, expedite(queueName)));
+    actionButton('Retry all', () => retryAll(queueName, queueName, queue?.length ?? 0));
+  const runAll = Boolean(queue?.delayed) && mayWrite && actionButton('Run all now', () => expedite(queueName));
   const isFiltered = isSearch(route) || route.params.has('state') || route.params.has('cursor');
   const nothing = mayWrite
     ? empty('There are no messages. Send one:', sendRequest(queueName))
@@ -269,7 +255,7 @@ function deadSection(state, page, context) {
     return section('Dead letters', hint('You may not read ', name(deadName), ', which holds them.'));
   // With a dead-letter queue's name in the path, a redrive would move that queue's own messages.
   const mayRetryAll = !isDeadLetterName(queueName) && [queueName, deadName].every((it) => may('write', 'queues', it));
-  const all = mayRetryAll && button('Retry all', () => perform(context, retryAll(queueName, deadName, dead)));
+  const all = mayRetryAll && actionButton('Retry all', () => retryAll(queueName, deadName, dead));
   const more =
     page?.next_cursor &&
     hint(

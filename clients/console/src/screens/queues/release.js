@@ -29,7 +29,7 @@ export async function release(queueName, barrier, filling) {
     // The request cannot name a generation, and the dialog may have been open for long.
     async obstacle() {
       /** @type {Schemas['Queue'] | null} */
-      const queue = await new Reader(new AbortController().signal, false).find(path`v1/queues/${queueName}`);
+      const queue = await new Reader().find(path`v1/queues/${queueName}`);
       const isSame = queue?.filling?.generation === filling.generation && queue.filling.since === filling.since;
       return !isSame && `Generation ${filling.generation} has ended meanwhile.`;
     },

@@ -3,20 +3,21 @@
 import { may } from '../../api/account.js';
 import { path } from '../../api/http.js';
 import { confirmAction } from '../../ui/confirm.js';
-import { button, name } from '../../ui/text.js';
+import { actionButton } from '../../ui/result.js';
+import { name } from '../../ui/text.js';
 
 /** @typedef {import('../../ui/dom.js').View} View */
 
-/** Returns the buttons that the user's roles allow. @type {(schedule: import('./status.js').Schedule, reload: () => void) => View} */
-export function actionButtons({ name: scheduleName, paused, config }, reload) {
+/** Returns the buttons that the user's roles allow. @type {(schedule: import('./status.js').Schedule) => View} */
+export function actionButtons({ name: scheduleName, paused, config }) {
   const base = path`v1/schedules/${scheduleName}`;
   /** @type {(verb: string, label: string, request: import('../../api/http.js').Request, detail: string) => View} */
   const offer = (verb, label, request, detail) => {
     const isDestructive = request.method === 'DELETE';
     const title = [label, ' the schedule ', name(scheduleName), '?'];
-    const onclick = () =>
-      confirmAction({ title, detail, label, isDestructive, requests: () => [request] }).then(reload);
-    return may(verb, 'schedules', scheduleName) && button(label, onclick, isDestructive ? 'danger' : undefined);
+    const action = () =>
+      confirmAction({ title, detail, label, isDestructive, requests: () => [request] }).then(() => null);
+    return may(verb, 'schedules', scheduleName) && actionButton(label, action, { class: isDestructive && 'danger' });
   };
   const waits = config.on_overlap === 'allow' ? '' : ' If a run is active, the new one waits for it.';
   return [

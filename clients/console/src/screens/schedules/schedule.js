@@ -31,11 +31,11 @@ export const scheduleScreen = defineScreen({
   dependsOn: (family, changed, route, { schedule }) =>
     family === 'schedules' && (changed === null || changed === (schedule?.name ?? route.path[0])),
 
-  view({ schedule, problems }, { route, reload }) {
+  view({ schedule, problems }, { route }) {
     const [scheduleName] = route.path;
     const title = heading(scheduleName, {
       parents: [['Schedules', href(['schedules'])]],
-      actions: schedule && actionButtons(schedule, reload),
+      actions: schedule && actionButtons(schedule),
     });
     if (!schedule) {
       const create = may('configure', 'schedules', scheduleName) && empty('Create it:', createRequest(scheduleName));

@@ -4,26 +4,21 @@ import { may } from '../../api/account.js';
 import { path } from '../../api/http.js';
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
+import { actionButton } from '../../ui/result.js';
 import { name, notice } from '../../ui/text.js';
 
 /** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./picking.js').Instance} Instance */
 /** @typedef {import('./picking.js').Pool} Pool */
-/** `result` is the notice of the last action. @typedef {import('../claims/rows.js').RowLimits & { result: View }} Local */
 
 const DEADLINE_SECONDS = 30;
 
-/** Returns nothing if the user may not drain, or the instance is already leaving. @type {(pool: Pool, instance: Instance, context: import('../../live/visit.js').Context<Local>) => View} */
-export function drainButton(pool, instance, { local, reload }) {
-  /** @type {() => Promise<void>} */
-  const onclick = async () => {
-    local.result = await drain(pool, instance);
-    reload();
-  };
+/** Returns nothing if the user may not drain, or the instance is already leaving. @type {(pool: Pool, instance: Instance) => View} */
+export function drainButton(pool, instance) {
   return (
     !instance.leaves &&
     may('write', 'services', pool.service.name) &&
-    h('button', { type: 'button', 'aria-label': `Drain ${instance.id}`, onclick }, 'Drain')
+    actionButton('Drain', () => drain(pool, instance), { 'aria-label': `Drain ${instance.id}` })
   );
 }
 

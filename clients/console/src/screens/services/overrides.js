@@ -4,6 +4,7 @@ import { may } from '../../api/account.js';
 import { path } from '../../api/http.js';
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
+import { actionButton } from '../../ui/result.js';
 import { name, notice } from '../../ui/text.js';
 
 /** @typedef {import('../../ui/dom.js').View} View */
@@ -14,19 +15,12 @@ import { name, notice } from '../../ui/text.js';
 const MAX_WEIGHT = 1000;
 const LASTS = 'This survives its renewals, health checks and expiry, and ends when it is deregistered or drained.';
 
-/** Returns nothing if the user may not change the instance, or it is draining. @type {(pool: Pool, instance: Instance, context: import('../../live/visit.js').Context<import('./drain.js').Local>) => View} */
-export function overrideButtons(pool, instance, { local, reload }) {
+/** Returns nothing if the user may not change the instance, or it is draining. @type {(pool: Pool, instance: Instance) => View} */
+export function overrideButtons(pool, instance) {
   if (instance.status === 'draining' || !may('write', 'services', pool.service.name)) return null;
 
   /** @type {(text: string, label: string, action: Action) => View} */
-  const button = (text, label, action) => {
-    /** @type {() => Promise<void>} */
-    const onclick = async () => {
-      local.result = await action(pool, instance);
-      reload();
-    };
-    return [h('button', { type: 'button', 'aria-label': label, onclick }, text), ' '];
-  };
+  const button = (text, label, action) => actionButton(text, () => action(pool, instance), { 'aria-label': label });
 
   const { id, status } = instance;
   return [

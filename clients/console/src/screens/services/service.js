@@ -32,7 +32,7 @@ import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges
 /** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./picking.js').Instance} Instance */
 /** @typedef {import('./picking.js').Pool} Pool */
-/** @typedef {import('./drain.js').Local} Local */
+/** @typedef {import('../claims/rows.js').RowLimits} Local */
 /** @typedef {import('../../live/visit.js').Context<Local>} Context */
 /** @typedef {{ filter: { family: string, name: string, item?: string }, pool: Pool | null, history: import('../../ui/timeline.js').History, problems: import('../../ui/problems.js').Problems }} Data */
 
@@ -43,7 +43,7 @@ const SHARE_HINT =
 
 /** @type {Omit<import('../../live/visit.js').Screen<Data, Local>, 'view'>} */
 const loading = {
-  local: () => ({ rowLimits: {}, result: null }),
+  local: () => ({ rowLimits: {} }),
 
   async load(reader, { path: [serviceName = '', item] }) {
     const filter = { family: 'services', name: serviceName, ...(item && { item }) };
@@ -65,7 +65,6 @@ export const serviceScreen = defineScreen({
     heading(filter.name, { parents: [['Services', href(['services'])]] }),
     answer(pool?.service.items.length ? serviceSentence(pool) : [name(filter.name), ' has no instances.']),
     problemPanel(problems),
-    h('div', { role: 'status' }, context.local.result),
     pool && [scopeNotice(pool), serviceFacts(pool)],
     pool?.service.items.length ? instancesSection(pool, context) : registration(filter.name),
     pool && keptSection(pool, context),
@@ -75,7 +74,7 @@ export const serviceScreen = defineScreen({
 
 export const instanceScreen = defineScreen({
   ...loading,
-  view({ filter, pool, history }, context) {
+  view({ filter, pool, history }) {
     const instance = pool?.service.items.find((it) => it.id === filter.item);
     /** @type {[string, string][]} */
     const parents = [
@@ -83,11 +82,10 @@ export const instanceScreen = defineScreen({
       [filter.name, href(['services', filter.name])],
     ];
     return [
-      heading(filter.item ?? '', { parents, actions: pool && instance && instanceButtons(pool, instance, context) }),
+      heading(filter.item ?? '', { parents, actions: pool && instance && instanceButtons(pool, instance) }),
       answer(
         pool && instance ? instanceSentence(pool, instance, name(instance.id)) : 'This instance is not registered.',
       ),
-      h('div', { role: 'status' }, context.local.result),
       pool && instance && [scopeNotice(pool), instanceFacts(pool, instance), hint(SHARE_HINT)],
       recentEvents(history, filter),
     ];
@@ -105,9 +103,9 @@ export function registration(service) {
   return empty('This command registers an instance for five minutes:', request);
 }
 
-/** @type {(pool: Pool, instance: Instance, context: Context) => View} */
-function instanceButtons(pool, instance, context) {
-  return [overrideButtons(pool, instance, context), drainButton(pool, instance, context)];
+/** @type {(pool: Pool, instance: Instance) => View} */
+function instanceButtons(pool, instance) {
+  return [overrideButtons(pool, instance), drainButton(pool, instance)];
 }
 
 /** @type {(pool: Pool, instance: Instance) => View} */
@@ -204,7 +202,7 @@ function instancesSection(pool, context) {
       ]),
     ),
     rows.length > 0
-      ? firstRows('instances', rows, context, (shown) => instanceTable(pool, shown, context))
+      ? firstRows('instances', rows, context, (shown) => instanceTable(pool, shown))
       : hint('Nothing matches.'),
     hint(SHARE_HINT),
     permanent > 0 &&
@@ -226,7 +224,7 @@ function keptSection(pool, context) {
       { label: 'Disabled', kind: 'wide', cell: (it) => it.own_status && ['yes ', it.note && name(it.note, 256)] },
       { label: 'Weight', kind: 'number', cell: (it) => it.own_weight !== undefined && count(it.weight) },
       { label: 'Gone', cell: (it) => it.lost && relativeTime(it.lost) },
-      { label: 'Actions', kind: 'actions', cell: (it) => overrideButtons(pool, it, context) },
+      { label: 'Actions', kind: 'actions', cell: (it) => overrideButtons(pool, it) },
     ]);
   return section(
     'Kept overrides',
@@ -235,8 +233,8 @@ function keptSection(pool, context) {
   );
 }
 
-/** @type {(pool: Pool, instances: Instance[], context: Context) => View} */
-function instanceTable(pool, instances, context) {
+/** @type {(pool: Pool, instances: Instance[]) => View} */
+function instanceTable(pool, instances) {
   /** @type {(instance: Instance) => View} */
   const picking = (instance) => {
     const { verdict, reasons } = explain(pool, instance);
@@ -258,7 +256,7 @@ function instanceTable(pool, instances, context) {
     },
     { label: 'Weight', kind: 'number', cell: (it) => count(it.weight) },
     { label: 'Share by weight', kind: 'number', cell: (it) => pool.picked.has(it) && percent(shareOf(pool, it)) },
-    { label: 'Actions', kind: 'actions', cell: (it) => instanceButtons(pool, it, context) },
+    { label: 'Actions', kind: 'actions', cell: (it) => instanceButtons(pool, it) },
   ]);
 }
 

@@ -8,19 +8,8 @@ import { activityCharts } from '../../ui/activity/charts.js';
 import { Recording } from '../../ui/activity/recording.js';
 import { count, plural } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
-import { perform, resultView } from '../../ui/result.js';
-import {
-  answer,
-  button,
-  facts,
-  heading,
-  hint,
-  name,
-  objectLink,
-  ownerLink,
-  relativeTime,
-  section,
-} from '../../ui/text.js';
+import { actionButton } from '../../ui/result.js';
+import { answer, facts, heading, hint, name, objectLink, ownerLink, relativeTime, section } from '../../ui/text.js';
 import { maySeek, seek } from './actions.js';
 import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
 import { covers } from './patterns.js';
@@ -47,8 +36,7 @@ const FORWARDING_FIGURES = /** @type {const} */ ({
 });
 
 export const subscriptionScreen = defineScreen({
-  /** @type {() => { result: View, recording: Recording }} */
-  local: () => ({ result: null, recording: new Recording() }),
+  local: () => ({ recording: new Recording() }),
 
   async load(reader, { path: [topic, , subscriptionName] }, local) {
     /** @type {[Subscription | null, import('../../ui/problems.js').Problems]} */
@@ -69,8 +57,7 @@ export const subscriptionScreen = defineScreen({
       ? changed === null || covers(topic, changed)
       : subscription !== null && mayAffectQueue(subscription, family, changed),
 
-  view({ topic, subscriptionName, subscription, problems }, context) {
-    const { local, freshness, redraw } = context;
+  view({ topic, subscriptionName, subscription, problems }, { local, freshness, redraw }) {
     local.recording.tick(freshness, steadyNow());
 
     const title = heading(subscriptionName, {
@@ -79,7 +66,7 @@ export const subscriptionScreen = defineScreen({
         [topic, href(['topics', topic])],
       ],
       actions:
-        subscription && maySeek(subscription) && button('Seek', () => perform(context, seek(subscription)), 'danger'),
+        subscription && maySeek(subscription) && actionButton('Seek', () => seek(subscription), { class: 'danger' }),
     });
     if (!subscription) return [title, answer('This subscription does not exist.')];
 
@@ -87,7 +74,6 @@ export const subscriptionScreen = defineScreen({
       title,
       answer(sentence(subscription)),
       problemPanel(problems),
-      resultView(local),
       totals(subscription),
       activityCharts(local.recording, subscription.forward_to ? FORWARDING_FIGURES : FIGURES, redraw),
       subscription.lag_is_more && hint('The lag was not counted to its end, so the plot shows a lower bound.'),

@@ -9,20 +9,9 @@ import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
 import { bytes, count, plural } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
-import { perform, resultView } from '../../ui/result.js';
+import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
-import {
-  answer,
-  button,
-  facts,
-  heading,
-  hint,
-  name,
-  objectLink,
-  relativeTime,
-  section,
-  series,
-} from '../../ui/text.js';
+import { answer, facts, heading, hint, name, objectLink, relativeTime, section, series } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
 import { publish, publishRequest } from './actions.js';
 import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
@@ -49,9 +38,6 @@ const LISTED_PATTERNS = 10;
 const NEWEST = { messages: 20, bytes: 256 * 1024 };
 
 export const topicScreen = defineScreen({
-  /** @type {() => { result: View }} */
-  local: () => ({ result: null }),
-
   async load(reader, { path: [topicName = ''], params }) {
     /** @type {[Schemas['Topic'] | null, Consumers, import('../../ui/problems.js').Problems]} */
     const [topic, consumers, problems] = await Promise.all([
@@ -69,12 +55,11 @@ export const topicScreen = defineScreen({
         [topicName, ...consumers.patterns].some((it) => covers(it, changed))
       : consumers.items.some((it) => mayAffectQueue(it, family, changed)),
 
-  view({ topicName, topic, consumers, problems, messages }, context) {
-    const { route, local } = context;
+  view({ topicName, topic, consumers, problems, messages }, { route }) {
     const mayPublish = !isPattern(topicName) && may('write', 'topics', topicName);
     const title = heading(topicName, {
       parents: [['Topics', href(['topics'])]],
-      actions: mayPublish && button('Publish message', () => perform(context, publish(topicName))),
+      actions: mayPublish && actionButton('Publish message', () => publish(topicName)),
     });
     const hasDeadLetters = messages.some((it) => it.dead);
     const subscriptions = section(
@@ -104,7 +89,6 @@ export const topicScreen = defineScreen({
       title,
       answer(sentence(topicName, consumers, route.params.has('cursor'))),
       problemPanel(problems),
-      resultView(local),
       facts([
         ['Retained messages', count(topic.messages)],
         ['Size', bytes(topic.bytes)],
