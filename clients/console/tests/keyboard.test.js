@@ -1,7 +1,7 @@
 // Using the console without a mouse.
 
 import assert from 'node:assert/strict';
-import { sees, seesNo, until, withoutAuth } from './support/index.js';
+import { path, sees, seesNo, until, withoutAuth } from './support/index.js';
 
 const hasFocus = (locator) => locator.evaluate((element) => element === document.activeElement);
 
@@ -52,4 +52,19 @@ withoutAuth('a lock can be found and broken with the keyboard alone', async ({ a
   await keyboard.press('Enter');
   await sees(main, 'stuck since noon');
   assert.equal((await api.get('/v1/locks?prefix=keyboard-target')).items.length, 0);
+});
+
+withoutAuth('the focus stays nearby when a retry removes its button', async ({ api, open }) => {
+  for (const value of ['first', 'second']) {
+    await api.post('/v1/queues/keyboard-dead/messages', value);
+    const [{ receipt }] = (await api.post('/v1/queues/keyboard-dead/receive?visibility=1h')).items;
+    await api.post(path`/v1/queues/keyboard-dead/nack?fatal=true&receipt=${receipt}`);
+  }
+  const page = await open('#/queues/keyboard-dead');
+  const letters = page.getByRole('table', { name: 'Dead letters' });
+  await letters.getByRole('button', { name: 'Retry' }).first().press('Enter');
+  await page.getByRole('dialog').getByRole('button', { name: 'Retry' }).press('Enter');
+  await sees(page, 'Retried 1 dead letter.');
+  await seesNo(letters, 'first');
+  assert.ok(await page.evaluate(() => document.activeElement.closest('main') !== null));
 });

@@ -140,6 +140,8 @@ export function confirmAction(action) {
   return new Promise((resolve) => {
     dialog.onclose = () => {
       dialog.remove();
+      // The button that opened the dialog may be gone by now.
+      if (document.activeElement === document.body) document.querySelector('main')?.focus({ preventScroll: true });
       resolve(outcome);
     };
   });

@@ -50,7 +50,20 @@ export function reveal(text, pattern) {
  * @returns {void}
  */
 export function render(parent, view) {
+  const focused = ancestry(document.activeElement);
   updateChildren(parent, flatten(view, []));
+
+  // If the focused control is gone or disabled, the keyboard continues from what surrounded it.
+  const heir = focused.find((it) => it.isConnected && !it.matches(':disabled'));
+  if (heir instanceof HTMLElement && heir !== focused[0]) {
+    heir.tabIndex = -1;
+    heir.focus({ preventScroll: true });
+  }
+}
+
+/** @type {(element: Element | null) => Element[]} */
+function ancestry(element) {
+  return element ? [element, ...ancestry(element.parentElement)] : [];
 }
 
 /** @type {(view: View, into: Child[]) => Child[]} */
