@@ -221,3 +221,22 @@ withoutAuth('deletes the selected messages that still exist, and says so in view
   await seesNo(page, 'Deleted 1 message.');
   assert.equal((await api.get('/v1/queues/q-scrolled')).length, 41);
 });
+
+withoutAuth('offers no action on the previous rows while a search runs', async ({ api, open }) => {
+  const queue = queueAt(api, 'q-searched');
+  for (const value of ['hay', 'needle']) await queue.send(value);
+  const page = await open('#/queues/q-searched');
+  const table = page.getByRole('table', { name: 'Messages' });
+  await sees(table, 'hay');
+
+  const { promise: released, resolve: release } = Promise.withResolvers();
+  await page.route(/contains=needle/, (route) => released.then(() => route.continue()));
+  await page.getByLabel('Search text').fill('needle');
+  await sees(page, 'Searching…');
+  assert.equal(await page.getByRole('region', { name: 'Messages' }).getByRole('button').count(), 0);
+
+  release();
+  await seesNo(page, 'Searching…', 'hay');
+  await click(table, 'Delete');
+  await sees(page.getByRole('dialog'), 'needle');
+});

@@ -34,6 +34,9 @@ export function shell(visit, connection, { togglePause, signOut }) {
   const isOffline = connection.state === 'offline' && !connection.isPaused;
   const failure = visit.error instanceof ApiError && visit.error.isTemporary ? null : visit.error;
   const isForbidden = failure instanceof ApiError && failure.status === 403;
+  // The data on the screen was loaded for other filters than the address has now.
+  const isSuperseded = visit.loaded !== null && visit.loaded.route !== visit.route;
+  const isLoading = !visit.error && (!visit.loaded || isSuperseded);
   const closeResult = () => {
     visit.result = null;
     visit.redraw();
@@ -65,7 +68,7 @@ export function shell(visit, connection, { togglePause, signOut }) {
     ),
     h(
       'main',
-      { tabindex: -1, 'aria-busy': String(!visit.loaded && !visit.error) },
+      { key: 'main', tabindex: -1, class: isSuperseded && 'superseded', 'aria-busy': String(isLoading) },
       h(
         'div.notices',
         null,
@@ -80,7 +83,7 @@ export function shell(visit, connection, { togglePause, signOut }) {
       // A page that cannot be loaded again is still useful, unless the user has lost access to it.
       !isForbidden &&
         h('div.screen', { key: href([visit.route.section, ...visit.route.path]) }, screenView(visit, isOffline)),
-      !visit.loaded && !visit.error && h('p.loading', null, 'Loading…'),
+      isLoading && h('p.loading', null, isSuperseded ? 'Searching…' : 'Loading…'),
     ),
   ];
 }

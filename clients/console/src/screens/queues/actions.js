@@ -8,17 +8,27 @@ import { h } from '../../ui/dom.js';
 import { count, plural } from '../../ui/format.js';
 import { actionButton } from '../../ui/result.js';
 import { name, notice, series } from '../../ui/text.js';
+import { valuePreview } from '../../ui/value.js';
 import { isDeadLetterName } from './reads.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['QueueMessage']} Message */
 /** @typedef {import('../../ui/dom.js').View} View */
 
+/** A dialog shows the values of this many messages. */
+const PREVIEWS = 5;
 const SKIP_REASONS = new Map([
   ['not_found', 'is no longer in the dead-letter queue'],
   ['not_ready', 'is not ready in the dead-letter queue'],
   ['no_origin', 'has no original queue'],
 ]);
+
+/** An ID alone does not show that the right message was chosen. @type {(messages: Message[], ...sentence: View[]) => View} */
+function withPreviews(messages, ...sentence) {
+  const previews = messages.slice(0, PREVIEWS).map((it) => h('div.one-line', null, `${it.id} `, valuePreview(it)));
+  const more = messages.length > PREVIEWS && `and ${count(messages.length - PREVIEWS)} more`;
+  return [h('div', null, previews, more), h('p', null, sentence)];
+}
 
 /** @type {(queueName: string, isPausing: boolean) => Promise<View>} */
 export async function setPaused(queueName, isPausing) {
@@ -66,9 +76,8 @@ export async function retry(holder, letters) {
       letters.length === 1
         ? `Retry the dead letter ${letters[0].id}?`
         : `Retry ${plural(letters.length, 'dead letter')}?`,
-    detail: h(
-      'p',
-      null,
+    detail: withPreviews(
+      letters,
       letters.length === 1 ? 'It returns to ' : 'Each returns to its original queue, ',
       series(origins.map((it) => name(it))),
       ', with a new ID and no failed deliveries.',
@@ -125,7 +134,8 @@ export async function expedite(holder, id) {
 }
 
 /** Ends the delivery that was shown, and no later one. @type {(holder: string, shown: Message) => Promise<View>} */
-async function requeue(holder, { id, since }) {
+async function requeue(holder, shown) {
+  const { id, since } = shown;
   const ended = notice('warn', `Nothing was requeued, because that delivery of message ${id} has already ended.`);
   /** @type {Message | null} */
   const current = await new Reader().find(path`v1/queues/${holder}/messages/${id}`, { with_receipt: true });
@@ -133,8 +143,10 @@ async function requeue(holder, { id, since }) {
   if (!receipt) return ended;
   const outcome = await confirmAction({
     title: `Requeue the message ${id}?`,
-    detail:
+    detail: withPreviews(
+      [shown],
       'It is delivered again at once, and this delivery does not count as failed. Its current consumer can no longer acknowledge it, but is not stopped, so the job may run twice.',
+    ),
     label: 'Requeue',
     requests: () => [
       { method: 'POST', path: path`v1/queues/${holder}/nack`, params: { receipt, count: 'false', delay: '0s' } },
@@ -155,7 +167,11 @@ export async function remove(holder, messages) {
       name(holder),
       '?',
     ],
-    detail: `A deleted message cannot be recovered.${isInFlight ? ' Deleting a message in flight does not stop the consumer that is working on it.' : ''}`,
+    detail: withPreviews(
+      messages,
+      'A deleted message cannot be recovered.',
+      isInFlight && ' Deleting a message in flight does not stop the consumer that is working on it.',
+    ),
     label: 'Delete',
     isDestructive: true,
     requests: () => messages.map(({ id }) => ({ method: 'DELETE', path: path`v1/queues/${holder}/messages/${id}` })),
