@@ -131,3 +131,31 @@ withAuth('ends the chain at a session that the user may not read', async ({ api,
   await sees(chain(page), /waiter .* viewer\.deploy held by holder .* you may not read this session/);
   await seesNo(page, 'classified', 'waits for nothing', 'Break lock');
 });
+
+withoutAuth('ends the delay of a lock without a holder, but spares a later holder', async ({ api, open }) => {
+  const s = await sessionsNamed(api, 'brief', 'later');
+  const delay = async (lock) => {
+    await api.put(`/v1/locks/${lock}`, { min_hold: '1h' });
+    await claim(api, `locks/${lock}`, s.brief);
+    await api.post(`/v1/locks/${lock}/release?session=${s.brief}`);
+  };
+  await delay('cooling');
+  await claim(api, 'locks/cooling', s.later);
+  const page = await open('#/locks/cooling');
+  await sees(answer(page), 'has no holder, but is delayed');
+  await (await startBreak(page, 'run it again')).submit();
+  await sees(page, 'You ended the delay of the lock.', 'held by later');
+
+  for (const holders of [[], [s.later]]) {
+    const lock = `cooled-${holders.length}`;
+    await delay(lock);
+    await go(page, `#/locks/${lock}`);
+    await sees(answer(page), `${lock} has no holder`);
+    const stale = await startBreak(page, 'run it again');
+    await api.delete(`/v1/locks/${lock}?reason=sooner`);
+    for (const session of holders) await claim(api, `locks/${lock}`, session);
+    await stale.submit();
+    await sees(page, 'Nothing was broken, because the delay had already ended.');
+    assert.deepEqual(await holdersOf(api, lock), holders);
+  }
+});

@@ -28,7 +28,7 @@ export const screenFor = claimScreens({
   columns: [],
   details,
   actions: (claims) =>
-    claims.holders.length > 0 &&
+    (claims.holders.length > 0 || claims.lock?.closed_until) &&
     may('break', 'locks', claims.name) &&
     actionButton('Break lock', () => breakLock(claims), { class: 'danger' }),
 });

@@ -10,7 +10,7 @@ import { isShared } from './state.js';
 /** @typedef {import('./state.js').Claim} Claim */
 
 /** The server's limit is in bytes, and the dialog shows its rejection of a longer reason. */
-const REASON_LENGTH = 512;
+const REASON = { name: 'reason', label: 'Reason', maxLength: 512 };
 
 /** @type {(claims: Claim[]) => View} */
 function names(claims) {
@@ -23,7 +23,7 @@ function names(claims) {
  */
 export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }) {
   const [oldest] = holders;
-  if (!oldest) return null;
+  if (!oldest) return endDelay(lock);
   // The lock cannot change hands while any of these holds lasts, and the oldest is the one that is stuck.
   const guard = `${path`locks/${lock}`}; token=${oldest.token}`;
   // Readers can join a shared lock without it changing hands. `max_token` excludes them.
@@ -61,9 +61,7 @@ export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }
     ],
     label: 'Break lock',
     isDestructive: true,
-    fields: [
-      { name: 'reason', label: 'Reason (sent to the holder, and kept in the history)', maxLength: REASON_LENGTH },
-    ],
+    fields: [{ ...REASON, label: 'Reason (sent to the holder, and kept in the history)' }],
     requests: ({ reason }) => [
       {
         method: 'DELETE',
@@ -84,4 +82,20 @@ export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }
   // The claims that were shown may have been named after their sessions.
   const named = broken.map((claim) => holders.find((it) => it.session === claim.session) ?? claim);
   return notice('ok', 'You took the lock from ', more ? 'all its holders' : names(named), '.');
+}
+
+/** Breaks a lock that has no holder, but is delayed. @type {(lock: string) => Promise<View>} */
+async function endDelay(lock) {
+  const outcome = await confirmAction({
+    title: ['Break the lock ', name(lock), '?'],
+    detail: 'This ends its delay, so it can be granted at once. Its last holder may still be working.',
+    label: 'Break lock',
+    isDestructive: true,
+    fields: [REASON],
+    // Every hold has a greater token, so a client that has acquired the lock meanwhile keeps it.
+    requests: ({ reason }) => [{ method: 'DELETE', path: path`v1/locks/${lock}`, params: { reason, max_token: 0 } }],
+    handles: ['fence_stale', 'lock_not_found'],
+  });
+  if (outcome?.error) return notice('warn', 'Nothing was broken, because the delay had already ended.');
+  return outcome && notice('ok', 'You ended the delay of the lock.');
 }
