@@ -175,15 +175,26 @@ withoutAuth('lists each instance with its tags', async ({ api, open }) => {
 });
 
 inBothModes('lists the override of an instance that is gone, and ends it', async ({ api, open }) => {
-  await api.put('/v1/services/kept', { deregister_after: '0s' });
-  const { id: session } = await api.post('/v1/sessions', { ttl: '1h' });
-  await api.put(`/v1/services/kept/instances/canary?session=${session}`, { address: '10.0.0.1' });
+  await register(api, 'kept', 'canary');
   await api.put('/v1/services/kept/instances/canary/maintenance?note=errors');
-  await api.delete(`/v1/sessions/${session}`);
+  await api.put('/v1/services/kept/instances/canary/weight?weight=7');
+  await api.delete('/v1/services/kept/instances/canary?keep_overrides=true');
+  await api.post('/v1/attention/dismiss?family=services&name=kept');
 
-  const page = await open('#/services/kept');
-  await sees(page.getByRole('table', { name: 'Kept overrides' }), 'canary', 'errors');
+  const page = await open('#/services?contains=kept');
+  await sees(answer(page), 'kept has no instances.');
+  await sees(page.getByRole('table', { name: 'Services' }), 'no instances');
+  await answer(page).getByRole('link').click();
+  const overrides = page.getByRole('table', { name: 'Kept overrides' });
+  await overrides.getByRole('link', { name: 'canary' }).click();
+  await sees(answer(page), 'This instance is not registered.');
+  await sees(overrides, 'canary yes errors 7');
+
   await click(page, 'Enable canary');
-  await confirm(page, 'Enable instance');
+  await confirm(page, 'End override');
+  await sees(page, 'You ended the kept maintenance of canary.');
+  await seesNo(overrides, 'errors');
+  await click(page, 'Reset weight canary');
+  await confirm(page, 'End override');
   await seesNo(page, 'Kept overrides');
 });

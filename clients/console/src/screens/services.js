@@ -40,7 +40,8 @@ function healthyFraction({ healthy, instances }) {
 }
 
 /** @type {(listing: Listing, isSearch: boolean) => View} */
-function listSentence({ total, attention, troubled: [worst] }, isSearch) {
+function listSentence({ total, attention, troubled, items }, isSearch) {
+  const worst = troubled[0] ?? items.find((it) => it.instances === 0);
   const noun = isSearch ? 'matching service' : 'service';
   if (total.count === 0 && !total.isPartial) return `There are no ${noun}s.`;
   const all = `${totalText(total)} ${noun}${total.count === 1 ? '' : 's'}`;
@@ -60,9 +61,12 @@ function listSentence({ total, attention, troubled: [worst] }, isSearch) {
 /** @type {(services: Service[], listing: Listing) => View} */
 function serviceTable(services, { problems }) {
   /** @type {(service: Service) => View} */
-  const state = ({ name, healthy, instances }) =>
-    problemBadges(problems, name)[0] ??
-    (healthy < instances ? badge('idle', `${count(instances - healthy)} not in service`) : badge('ok', 'healthy'));
+  const state = ({ name, healthy, instances }) => {
+    const [problem] = problemBadges(problems, name);
+    if (problem) return problem;
+    if (instances === 0) return badge('idle', 'no instances');
+    return healthy < instances ? badge('idle', `${count(instances - healthy)} not in service`) : badge('ok', 'healthy');
+  };
   /** @type {(service: Service) => import('../ui/text.js').Tone} */
   const tone = ({ name }) => (problemsOf(problems, name).length > 0 ? 'warn' : 'ok');
   return table('Services', services, (it) => it.name, [

@@ -29,6 +29,30 @@ export function overrideButtons(pool, instance) {
   ];
 }
 
+/** The buttons that end the overrides of an instance that is gone. @type {(pool: Pool, instance: Instance) => View} */
+export function keptButtons({ service }, { id, own_status: ownStatus, own_weight: ownWeight }) {
+  /** @type {(label: string, override: string) => View} */
+  const button = (label, override) => {
+    const end = async () => {
+      const outcome = await confirmAction({
+        title: [`End the kept ${override} of `, name(id), '?'],
+        detail: 'The instance is gone. The override will no longer apply when its ID registers again.',
+        label: 'End override',
+        requests: () => [{ method: 'DELETE', path: path`v1/services/${service.name}/instances/${id}/${override}` }],
+      });
+      return outcome && notice('ok', `You ended the kept ${override} of `, name(id), '.');
+    };
+    return actionButton(label, end, { 'aria-label': `${label} ${id}` });
+  };
+
+  return (
+    may('write', 'services', service.name) && [
+      ownStatus && button('Enable', 'maintenance'),
+      ownWeight !== undefined && button('Reset weight', 'weight'),
+    ]
+  );
+}
+
 /** @type {Action} */
 async function disable({ service, picked }, instance) {
   const { id } = instance;
@@ -57,17 +81,12 @@ async function disable({ service, picked }, instance) {
 /** @type {Action} */
 async function enable({ service }, { id, own_status: ownStatus }) {
   const outcome = await confirmAction({
-    title: ['Put the instance ', name(id), ' back into rotation?'],
-    detail: h(
-      'p',
-      null,
-      'It is picked again while it is healthy.',
-      ownStatus && ` It reports the status ${ownStatus}.`,
-    ),
+    title: ['Enable the instance ', name(id), '?'],
+    detail: `It is picked again while it is healthy. It reports the status ${ownStatus}.`,
     label: 'Enable instance',
     requests: () => [{ method: 'DELETE', path: path`v1/services/${service.name}/instances/${id}/maintenance` }],
   });
-  return outcome && notice('ok', 'You put ', name(id), ' back into rotation.');
+  return outcome && notice('ok', 'You enabled ', name(id), '.');
 }
 
 /** @type {Action} */

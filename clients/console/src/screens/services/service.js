@@ -26,7 +26,7 @@ import {
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { firstRows } from '../claims/rows.js';
 import { drainButton } from './drain.js';
-import { overrideButtons } from './overrides.js';
+import { keptButtons, overrideButtons } from './overrides.js';
 import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges } from './picking.js';
 
 /** @typedef {import('../../ui/dom.js').View} View */
@@ -74,7 +74,7 @@ export const serviceScreen = defineScreen({
 
 export const instanceScreen = defineScreen({
   ...loading,
-  view({ filter, pool, history }) {
+  view({ filter, pool, history }, context) {
     const instance = pool?.service.items.find((it) => it.id === filter.item);
     /** @type {[string, string][]} */
     const parents = [
@@ -87,6 +87,7 @@ export const instanceScreen = defineScreen({
         pool && instance ? instanceSentence(pool, instance, name(instance.id)) : 'This instance is not registered.',
       ),
       pool && instance && [scopeNotice(pool), instanceFacts(pool, instance), hint(SHARE_HINT)],
+      pool && keptSection(pool, context, filter.item),
       recentEvents(history, filter),
     ];
   },
@@ -212,19 +213,19 @@ function instancesSection(pool, context) {
   );
 }
 
-/** @type {(pool: Pool, context: Context) => View} */
-function keptSection(pool, context) {
-  const kept = pool.service.kept_overrides ?? [];
+/** @type {(pool: Pool, context: Context, onlyId?: string) => View} */
+function keptSection(pool, context, onlyId) {
+  const kept = pool.service.kept_overrides?.filter((it) => it.id === (onlyId ?? it.id)) ?? [];
   if (kept.length === 0) return null;
 
   /** @type {(instances: Instance[]) => View} */
   const keptTable = (instances) =>
     table('Kept overrides', instances, (it) => it.id, [
-      { label: 'Instance', cell: (it) => name(it.id) },
+      { label: 'Instance', cell: (it) => instanceLink(pool, it) },
       { label: 'Disabled', kind: 'wide', cell: (it) => it.own_status && ['yes ', it.note && name(it.note, 256)] },
       { label: 'Weight', kind: 'number', cell: (it) => it.own_weight !== undefined && count(it.weight) },
       { label: 'Gone', cell: (it) => it.lost && relativeTime(it.lost) },
-      { label: 'Actions', kind: 'actions', cell: (it) => overrideButtons(pool, it) },
+      { label: 'Actions', kind: 'actions', cell: (it) => keptButtons(pool, it) },
     ]);
   return section(
     'Kept overrides',
