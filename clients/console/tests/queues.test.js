@@ -240,3 +240,15 @@ withoutAuth('offers no action on the previous rows while a search runs', async (
   await click(table, 'Delete');
   await sees(page.getByRole('dialog'), 'needle');
 });
+
+withoutAuth('shows the whole reason on the page of a dead letter, also after it is gone', async ({ api, open }) => {
+  const traceback = `Traceback:\n${'  File "worker.py", line 7, in handle\n'.repeat(8)}KeyError: 'address'`;
+  const id = await queueAt(api, 'q-traceback').kill('job', traceback);
+  const page = await open(`#/queues/q-traceback/${id}`);
+  await sees(page.getByRole('region', { name: 'Last failure' }), traceback);
+
+  await click(page, 'Delete');
+  await confirm(page, 'Delete');
+  await sees(answer(page), 'It has since left the dead-letter queue.');
+  await sees(page.getByRole('table', { name: 'Events' }), traceback);
+});

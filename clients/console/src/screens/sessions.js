@@ -21,6 +21,7 @@ import {
   name,
   notice,
   objectLink,
+  pairs,
   relativeTime,
   section,
   series,
@@ -103,7 +104,7 @@ const detail = defineScreen({
       sessionFacts(session),
       attachmentTables(session, graph.objects, context),
       session.waits.length > 0 && chainSection(graph, [{ session: id }]),
-      metadataSection(session),
+      pairs(session.meta) && section('Metadata', pairs(session.meta)),
       events,
     ];
   },
@@ -218,18 +219,4 @@ function sessionFacts(session) {
     ['Stalls after', session.stall_after],
     ['Progress', progressText(session)],
   ]);
-}
-
-/** @type {(session: Schemas['Session']) => View} */
-function metadataSection({ meta = {} }) {
-  const entries = Object.entries(meta);
-  return (
-    entries.length > 0 &&
-    section(
-      'Metadata',
-      entries.map(([key, value]) =>
-        h('div', { key }, h('span.muted', null, name(key), ': '), name(String(value), 500)),
-      ),
-    )
-  );
 }

@@ -107,6 +107,15 @@ export function facts(entries) {
   );
 }
 
+/** Headers or metadata, one per line. @type {(map?: Record<string, unknown> | null) => View} */
+export function pairs(map) {
+  const entries = Object.entries(map ?? {});
+  return (
+    entries.length > 0 &&
+    entries.map(([key, value]) => h('div', { key }, name(key), ': ', name(String(value), Infinity)))
+  );
+}
+
 /** The time since a timestamp, such as `12 min`. @type {(time: string) => View} */
 export function age(time) {
   return h('time', { datetime: time, title: clockTime(time) }, duration(elapsed(time)));

@@ -74,7 +74,7 @@ export function eventTable(events, showsObjects) {
     showsObjects && { label: 'Type', kind: 'tight', cell: (event) => event.family },
     showsObjects && { label: 'Object', cell: objectCell },
     { label: 'Event', kind: 'tight', cell: (event) => word(event.op) },
-    { label: 'Details', kind: 'wide', cell: details },
+    { label: 'Details', kind: 'wide', cell: (event) => details(event, showsObjects ? 200 : Infinity) },
     events.some((event) => event.principal) && {
       label: 'Author',
       cell: (event) => event.principal && name(event.principal),
@@ -97,15 +97,15 @@ function word(text) {
   return TROUBLE.has(text) ? badge('warn', label) : label;
 }
 
-/** @type {(event: PastEvent) => View} */
-function details(event) {
+/** @type {(event: PastEvent, reasonLimit: number) => View} */
+function details(event, reasonLimit) {
   const parts = [
     event.item && name(event.item),
     // An instance's ID identifies it better than the ID of its session.
     event.family !== 'sessions' && (event.family !== 'services' || event.owner) && ownerLink(event),
     event.status && word(event.status),
     event.cause !== event.op && event.cause && word(event.cause),
-    event.reason && ['“', prose(event.reason, 200), '”'],
+    event.reason && ['“', prose(event.reason, reasonLimit), '”'],
     event.origin?.topic && ['from topic ', name(event.origin.topic), ` #${event.origin.seq}`],
     event.origin?.id && ['formerly ', name(event.origin.id), ' in ', name(event.origin.queue ?? '')],
     event.origin?.group && ['group ', name(event.origin.group)],

@@ -100,7 +100,9 @@ function termColumns({ family }) {
 
 /** @type {(rows: Claim[]) => import('../../ui/table.js').Column<Claim> | false} */
 function noteColumn(rows) {
-  return rows.some((it) => it.note) && { label: 'Note', kind: 'wide', cell: (it) => it.note && name(it.note, 200) };
+  return (
+    rows.some((it) => it.note) && { label: 'Note', kind: 'wide', cell: (it) => it.note && name(it.note, Infinity) }
+  );
 }
 
 /** @type {(kind: Kind, claims: Claims, graph: WaitGraph, context: Context) => View} */

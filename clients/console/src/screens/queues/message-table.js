@@ -40,6 +40,11 @@ export function deathReason(reason) {
   return DEATHS.get(reason) ?? ['“', prose(reason, 200), '”'];
 }
 
+/** @type {(reason: string, limit?: number) => View} */
+export function reasonText(reason, limit) {
+  return DEATHS.get(reason) ?? prose(reason, limit);
+}
+
 /** @type {(queueName: string, id: string) => View} */
 export function messageLink(queueName, id) {
   return h('a', { href: href(['queues', queueName, id]) }, id);
@@ -126,7 +131,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
       some(groupOf) && { label: 'Group', cell: (it) => groupOf(it) && name(groupOf(it) ?? '', 40) },
       some((it) => it.dead ?? it.reason) && {
         label: areDead ? 'Reason' : 'Last failure',
-        cell: ({ dead, reason }) => (dead ? (DEATHS.get(dead.reason) ?? prose(dead.reason)) : reason && prose(reason)),
+        cell: ({ dead, reason }) => reasonText(dead?.reason ?? reason ?? ''),
       },
       {
         label: 'Value',

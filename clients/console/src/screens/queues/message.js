@@ -3,14 +3,13 @@
 import { may } from '../../api/account.js';
 import { defineScreen } from '../../live/visit.js';
 import { href } from '../../router.js';
-import { h } from '../../ui/dom.js';
 import { bytes, count } from '../../ui/format.js';
-import { answer, facts, heading, name, objectLink, prose, relativeTime, section } from '../../ui/text.js';
+import { answer, facts, heading, name, objectLink, pairs, relativeTime, section } from '../../ui/text.js';
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { valueBlock } from '../../ui/value.js';
 import { messageButtons } from './actions.js';
 import { explainAbsence, explainDeadLetter, explainMessage, loadAhead } from './explanation.js';
-import { messageLink } from './message-table.js';
+import { messageLink, reasonText } from './message-table.js';
 import { findMessages, hasReadableDeadLetters, mayAffect, readQueue } from './reads.js';
 
 /** @typedef {import('./actions.js').Message} Message */
@@ -46,6 +45,7 @@ export const messageScreen = defineScreen({
 
   view(data) {
     const { queueName, queue, deadName, id, message, holder, isSearched, ahead, history, filter } = data;
+    const failure = message?.reason ?? message?.dead?.reason;
     return [
       heading(`Message ${id}`, {
         parents: [
@@ -59,7 +59,9 @@ export const messageScreen = defineScreen({
         message && isLive(message) && holder === queueName && queue && explainMessage(message, queue, ahead),
         !message && explainAbsence(history.items, deadName === null ? null : { name: deadName, isSearched }),
       ),
-      message && [messageFacts(message, holder, queue?.config.max_deliveries), section('Value', valueBlock(message))],
+      message && messageFacts(message, holder, queue?.config.max_deliveries),
+      failure && section('Last failure', reasonText(failure, Infinity)),
+      message && section('Value', valueBlock(message)),
       recentEvents(history, filter),
     ];
   },
@@ -72,27 +74,22 @@ function isLive({ dead, state }) {
 
 /** @type {(message: Message, holder: string, maxDeliveries?: number) => View} */
 function messageFacts(message, holder, maxDeliveries) {
-  const { dead, reason, expires } = message;
+  const { dead, expires } = message;
   const { sent, group, priority, deliveries, name: item } = dead ?? message;
-  const headers = Object.entries(message.headers ?? {});
   return facts([
     ['Sent', relativeTime(sent)],
     ['Deliveries', count(deliveries) + (!dead && maxDeliveries ? ` of ${maxDeliveries}` : '')],
     ['Original ID', dead && [dead.id, ' in ', objectLink('queues', dead.queue)]],
     ['Dead letter', dead && [messageLink(holder, message.id), ' in ', objectLink('queues', holder)]],
     ['Topic', message.topic && objectLink('topics', message.topic)],
-    ['Deduplication ID', message.dedup_id && name(message.dedup_id)],
-    ['Group', group && name(group)],
-    ['Item', item && name(item)],
+    ['Deduplication ID', message.dedup_id && name(message.dedup_id, Infinity)],
+    ['Group', group && name(group, Infinity)],
+    ['Item', item && name(item, Infinity)],
     ['Priority', priority],
     ['Generation', message.generation],
     ['Expires', expires && relativeTime(expires)],
-    ['Last failure', reason && prose(reason, 1000)],
     ['Size', bytes(message.value_size ?? 0)],
     ['Content type', message.content_type && name(message.content_type)],
-    [
-      'Headers',
-      headers.length > 0 && headers.map(([key, value]) => h('div', { key }, name(key), ': ', name(value, 200))),
-    ],
+    ['Headers', pairs(message.headers)],
   ]);
 }

@@ -9,7 +9,7 @@ import { h } from '../../ui/dom.js';
 import { clockTime, count, duration } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
-import { answer, facts, heading, hint, name, section } from '../../ui/text.js';
+import { answer, facts, heading, hint, name, prose, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
 import { actionButtons } from './actions.js';
 import { createRequest } from './list.js';
@@ -94,7 +94,7 @@ function runTable({ runs, config: { queue } }) {
 function runDetails({ state, attempts, worker, reason }) {
   return [
     attempts ? [`Attempt ${count(attempts)}`, worker && [' on ', name(worker)], '. '] : null,
-    reason && [state === 'failed' || state === 'missed' ? 'Reason: ' : 'Last failure: ', name(reason, 200)],
+    reason && [state === 'failed' || state === 'missed' ? 'Reason: ' : 'Last failure: ', prose(reason, Infinity)],
   ];
 }
 

@@ -19,6 +19,7 @@ import {
   name,
   notice,
   objectLink,
+  pairs,
   relativeTime,
   section,
   series,
@@ -264,10 +265,6 @@ function instanceTable(pool, instances) {
 /** @type {(pool: Pool, instance: Instance) => View} */
 function instanceFacts(pool, instance) {
   const { session, ttl, zone, version, scheme, up_since: upSince } = instance;
-  /** @type {(map: Record<string, string | number> | undefined) => View} */
-  const pairs = (map = {}) =>
-    Object.keys(map).length > 0 &&
-    Object.entries(map).map(([key, value]) => h('div', { key }, name(key), ': ', name(String(value), 200)));
   const share = shareOf(pool, instance);
   return facts([
     ['Status', statusBadges(instance)],

@@ -3,8 +3,7 @@
 import { path } from '../../api/http.js';
 import { defineScreen } from '../../live/visit.js';
 import { href } from '../../router.js';
-import { h } from '../../ui/dom.js';
-import { answer, facts, heading, name, relativeTime, section } from '../../ui/text.js';
+import { answer, facts, heading, name, pairs, prose, relativeTime, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
@@ -24,20 +23,16 @@ export const messageScreen = defineScreen({
       ],
     });
     if (!found) return [title, answer('This message does not exist, or is no longer retained.')];
-    const headers = Object.entries(found.headers ?? {});
     return [
       title,
       answer('This message was published ', relativeTime(found.time), '.'),
       facts([
-        ['Key', found.key && name(found.key)],
+        ['Key', found.key && name(found.key, Infinity)],
         ['Content type', found.content_type && name(found.content_type)],
         ['Failed in', found.dead && name(found.dead.subscription)],
-        ['Reason', found.dead?.reason && name(found.dead.reason, 500)],
-        [
-          'Headers',
-          headers.length > 0 && headers.map(([key, value]) => h('div', { key }, name(key), ': ', name(value, 200))),
-        ],
+        ['Headers', pairs(found.headers)],
       ]),
+      found.dead?.reason && section('Last failure', prose(found.dead.reason, Infinity)),
       section('Value', valueBlock(found)),
     ];
   },

@@ -11,7 +11,7 @@ import { bytes, count, plural } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
-import { answer, facts, heading, hint, name, objectLink, relativeTime, section, series } from '../../ui/text.js';
+import { answer, facts, heading, hint, name, objectLink, prose, relativeTime, section, series } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
 import { publish, publishRequest } from './actions.js';
 import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
@@ -183,7 +183,7 @@ function messageTable(topic, messages) {
     { label: 'Sequence', kind: 'tight', cell: (it) => h('a', { href: href(['topics', topic, it.seq]) }, it.seq) },
     { label: 'Published', kind: 'tight', cell: (it) => relativeTime(it.time) },
     messages.some((it) => it.key) && { label: 'Key', cell: (it) => it.key && name(it.key) },
-    messages.some((it) => it.dead) && { label: 'Reason', cell: (it) => it.dead?.reason && name(it.dead.reason) },
+    messages.some((it) => it.dead) && { label: 'Reason', cell: (it) => it.dead?.reason && prose(it.dead.reason) },
     { label: 'Value', kind: 'wide', cell: (it) => valuePreview(it) },
   ]);
 }
