@@ -139,11 +139,12 @@ withAuth('starts a team at its own keys, where it can create one', async ({ api,
   await page.getByLabel('Content type').selectOption('application/json');
   await field(page).fill('[1e400]');
   await click(page, 'Review and create');
-  await click(page.getByRole('dialog'), 'Create');
-  await sees(page.getByRole('dialog'), 'The request was rejected');
-  await confirm(page, 'Cancel');
+  await page.getByLabel('Comment').fill('first limits');
+  await confirm(page, 'Create');
+  await sees(page, 'Nothing was created, because this key exists.');
   await page.getByLabel('Key', { exact: true }).fill('k-team/limits');
   await click(page, 'Review and create');
+  assert.equal(await page.getByLabel('Comment').inputValue(), 'first limits');
   await confirm(page, 'Create');
   await sees(answer(page), /k-team\/limits was created .* by \S*k-team/);
   await sees(page.getByRole('table', { name: 'Changes' }), 'Author', 'k-team');

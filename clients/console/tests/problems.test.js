@@ -134,9 +134,8 @@ inBothModes('deletes a key, but not one that has changed', async ({ api, open })
   const page = await open('#/keys/p-delete');
   await click(page, 'Delete');
   await api.put('/v1/kv/p-delete', 'two');
-  await click(page.getByRole('dialog'), 'Delete');
-  await sees(page.getByRole('dialog'), 'The request was rejected');
-  await confirm(page, 'Cancel');
+  await confirm(page, 'Delete');
+  await sees(page, 'Nothing was deleted, because the key has changed since you saw it.');
   await sees(page.getByRole('region', { name: 'Value' }), 'two');
   await click(page, 'Delete');
   await confirm(page, 'Delete');

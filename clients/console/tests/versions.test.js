@@ -55,8 +55,11 @@ withoutAuth('does not roll back over a change that the user has not seen', async
   await follow(page, 'after this change');
   await click(page, 'Roll back');
   await api.put('/v1/kv/v-race/k', 'three');
-  await click(page.getByRole('dialog'), 'Roll back');
-  await sees(page.getByRole('dialog'), 'The request was rejected');
+  await page.getByLabel('Comment').fill('back to one');
+  await confirm(page, 'Roll back');
+  await sees(page, 'Nothing was rolled back, because a key has changed since the preview.');
+  await click(page, 'Roll back');
+  assert.equal(await page.getByLabel('Comment').inputValue(), 'back to one');
   await confirm(page, 'Cancel');
   assert.deepEqual(await values(api, 'v-race/'), ['three']);
 

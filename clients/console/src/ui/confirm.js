@@ -20,7 +20,7 @@ import { notice } from './text.js';
  * @property {(values: import('./fields.js').Values) => Request[]} requests These are sent in order, up to the first failure that the caller does not handle.
  * @property {string[]} [handles] Error codes that the caller deals with. Such an error counts as a response.
  */
-/** @typedef {{ responses: unknown[], error?: ApiError }} Outcome */
+/** @typedef {{ responses: unknown[], error?: ApiError, values: import('./fields.js').Values }} Outcome */
 
 const TIMEOUT_MS = 30_000;
 
@@ -70,7 +70,7 @@ export function confirmAction(action) {
         responses.push(await sendOne(request, idempotencyKey, action.handles));
         [idempotencyKey, isUnknown] = [randomKey(), false];
       }
-      outcome = { responses, error: responses.find((it) => it instanceof ApiError) };
+      outcome = { responses, error: responses.find((it) => it instanceof ApiError), values };
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       // A retry that was turned away before its key was looked up reveals nothing about the earlier attempt.

@@ -4,6 +4,7 @@ import { may } from '../../api/account.js';
 import { defineScreen } from '../../live/visit.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
+import { perform } from '../../ui/result.js';
 import { answer, heading, notice } from '../../ui/text.js';
 import { folderHref, keyHref, toBytes } from './address.js';
 import { contentTypeField, isEdited, reviewAndSave, startDraft, valueField } from './editor.js';
@@ -26,12 +27,20 @@ export const createScreen = defineScreen({
       local.name = currentTarget.value;
       redraw();
     };
-    /** @type {(event: SubmitEvent) => Promise<void>} */
-    const onsubmit = async (event) => {
+    /** @type {(event: SubmitEvent) => void} */
+    const onsubmit = (event) => {
       event.preventDefault();
-      if (!(await reviewAndSave(key, local.draft, null))) return;
-      local.draft = startDraft(null);
-      location.replace(keyHref(key));
+      void perform(async () => {
+        const outcome = await reviewAndSave(key, local.draft, null);
+        if (outcome === 'saved') {
+          local.draft = startDraft(null);
+          location.replace(keyHref(key));
+        }
+        const existing = h('a', { href: keyHref(key) }, 'this key exists');
+        return (
+          outcome === 'conflict' && notice('warn', 'Nothing was created, because ', existing, '. Your draft is kept.')
+        );
+      });
     };
     return [
       heading('New key', { parents: [['Keys', href(['keys'])]] }),

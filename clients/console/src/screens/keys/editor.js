@@ -17,6 +17,7 @@ import { fromField, toField } from './line-endings.js';
  * @property {string} original The exact value of `base`.
  * @property {string} text The content of the text field.
  * @property {string} contentType Used if the draft creates the key.
+ * @property {string} [comment] The comment of an attempt to save that conflicted.
  */
 
 /** A text field with more than this responds slowly to typing. */
@@ -27,6 +28,8 @@ export const COMMENT_INPUT = {
   maxLength: 512,
   isOptional: true,
 };
+/** The errors with which a write's precondition fails. */
+export const CONFLICTS = ['revision_mismatch', 'already_exists', 'key_not_found'];
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 const CONTENT_TYPES = [TEXT_TYPE, 'application/json', 'application/yaml', 'application/toml', 'application/xml'];
 
@@ -110,10 +113,9 @@ function jsonError(text) {
  * @param {Uint8Array} key
  * @param {Draft} draft
  * @param {Entry | null} current
- * @param {string[]} [handles] Error codes that close the dialog.
- * @returns {Promise<boolean>} Whether the draft was saved.
+ * @returns {Promise<'saved' | 'conflict' | 'cancelled'>}
  */
-export async function reviewAndSave(key, draft, current, handles) {
+export async function reviewAndSave(key, draft, current) {
   // Encoding replaces any half of a surrogate pair, so the diff shows what will be stored.
   const body = toText(toBytes(fromField(draft.text, draft.original))) ?? '';
   const before = current ? textOf(current) : '';
@@ -137,7 +139,7 @@ export async function reviewAndSave(key, draft, current, handles) {
     ],
     label,
     isDestructive: overwrites,
-    fields: [COMMENT_INPUT],
+    fields: [{ ...COMMENT_INPUT, initial: draft.comment }],
     requests: ({ comment }) => [
       {
         method: 'PUT',
@@ -147,9 +149,12 @@ export async function reviewAndSave(key, draft, current, handles) {
         body,
       },
     ],
-    handles,
+    handles: CONFLICTS,
   });
-  return outcome !== null && !outcome.error;
+  if (!outcome) return 'cancelled';
+
+  draft.comment = outcome.values.comment;
+  return outcome.error ? 'conflict' : 'saved';
 }
 
 /** @type {(base: Entry | null, current: Entry | null) => View} */

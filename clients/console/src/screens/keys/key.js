@@ -3,6 +3,7 @@
 import { may } from '../../api/account.js';
 import { defineScreen } from '../../live/visit.js';
 import { h } from '../../ui/dom.js';
+import { actionButton } from '../../ui/result.js';
 import { answer, button, hint, name, notice, objectLink, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
 import { SLASH, folderHref, keyHeading, keyHref, keyOf, labelOf } from './address.js';
@@ -76,7 +77,7 @@ function isOutdated({ base }, current) {
 }
 
 /** @type {(data: Data, context: Context) => View} */
-function reading(data, { route, local, redraw, reload }) {
+function reading(data, { route, local, redraw }) {
   const { key, entry, history, lastDiff, obstacle } = data;
   const edit = () => {
     local.draft = startDraft(entry);
@@ -89,7 +90,9 @@ function reading(data, { route, local, redraw, reload }) {
     keyHeading(key, [
       button('Versions', () => location.assign(keyHref(key, { versions: true }))),
       entry && downloadButton(key, entry),
-      entry && may('write', 'kv', labelOf(key)) && button('Delete', () => deleteKey(key, entry).then(reload), 'danger'),
+      entry &&
+        may('write', 'kv', labelOf(key)) &&
+        actionButton('Delete', () => deleteKey(key, entry), { class: 'danger' }),
       isEditable && button(entry ? 'Edit' : 'Create', edit, 'primary'),
     ]),
     answer(stateSentence(data)),
@@ -131,8 +134,7 @@ function editing({ key, entry, last, conflictDiff }, draft, { local, redraw, rel
   /** @type {(event: SubmitEvent) => Promise<void>} */
   const onsubmit = async (event) => {
     event.preventDefault();
-    if (await reviewAndSave(key, draft, entry, ['revision_mismatch', 'already_exists', 'key_not_found']))
-      local.draft = null;
+    if ((await reviewAndSave(key, draft, entry)) === 'saved') local.draft = null;
     reload();
   };
   const happened = !entry ? 'deleted' : draft.base ? 'changed' : 'created';

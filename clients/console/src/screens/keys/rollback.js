@@ -7,7 +7,7 @@ import { elapsed } from '../../ui/format.js';
 import { hint, name, notice, series } from '../../ui/text.js';
 import { fromWire, labelOf } from './address.js';
 import { entryDiff } from './diff-view.js';
-import { COMMENT_INPUT } from './editor.js';
+import { COMMENT_INPUT, CONFLICTS } from './editor.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('../../ui/dom.js').View} View */
@@ -89,12 +89,12 @@ export function comparisonView({ diff, obstacle, drawn, skipped = [] }, ifEmpty)
   ];
 }
 
-/** Returns whether the rollback was applied. @type {(scope: Scope, comparison: Comparison) => Promise<boolean>} */
-export async function confirmRollback(scope, comparison) {
+/** @type {(scope: Scope, comparison: Comparison, initial: string) => Promise<import('../../ui/confirm.js').Outcome | null>} */
+export async function confirmRollback(scope, comparison, initial) {
   const { diff } = comparison;
-  if (!diff) return false;
+  if (!diff) return null;
   const [revision, label] = [diff.to, labelOf(scope.key ?? scope.prefix)];
-  const outcome = await confirmAction({
+  return confirmAction({
     title: ['Roll ', label ? name(label) : 'all keys', ` back to revision ${revision}?`],
     detail: [
       comparisonView({ ...comparison, drawn: drawKeys(diff) }, ''),
@@ -102,7 +102,7 @@ export async function confirmRollback(scope, comparison) {
     ],
     label: 'Roll back',
     isDestructive: true,
-    fields: [{ ...COMMENT_INPUT, label: 'Comment (optional)' }],
+    fields: [{ ...COMMENT_INPUT, label: 'Comment (optional)', initial }],
     requests: ({ comment }) => [
       {
         method: 'POST',
@@ -110,6 +110,6 @@ export async function confirmRollback(scope, comparison) {
         params: { ...scope, revision, if_unchanged_since: diff.from, comment: comment || null },
       },
     ],
+    handles: CONFLICTS,
   });
-  return outcome !== null;
 }

@@ -10,8 +10,9 @@ import { empty } from '../../ui/command.js';
 import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
 import { clockTime, count, plural } from '../../ui/format.js';
+import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
-import { answer, button, heading, hint, name, relativeTime, section } from '../../ui/text.js';
+import { answer, heading, hint, name, notice, relativeTime, section } from '../../ui/text.js';
 import { folderHref, fromWire, keyHref, keyOf, labelOf, parseRevision, prefixOf, toText } from './address.js';
 import { mayAffect } from './entry.js';
 import { comparisonView, confirmRollback, hasRollback, loadChange, loadRollback } from './rollback.js';
@@ -32,6 +33,9 @@ import { comparisonView, confirmRollback, hasRollback, loadChange, loadRollback 
 const PAGE_SIZE = 20;
 
 export const versionsScreen = defineScreen({
+  /** The comment of a rollback that conflicted is offered again. */
+  local: () => ({ comment: '' }),
+
   /** @type {(reader: import('../../api/reader.js').Reader, route: Route) => Promise<Data>} */
   async load(reader, route) {
     const { params } = route;
@@ -65,7 +69,7 @@ export const versionsScreen = defineScreen({
     return family === 'kv' && (changed === null || changed.startsWith(toText(scope.prefix) ?? ''));
   },
 
-  view(data, { route, reload }) {
+  view(data, { route, local }) {
     const { scope, page } = data;
     const label = labelOf(scope.key ?? scope.prefix);
     /** @type {[string, string][]} */
@@ -81,7 +85,7 @@ export const versionsScreen = defineScreen({
         latest && latest.time && [' The last change was ', relativeTime(latest.time)],
         latest && latest.time && [latest.principal && [' by ', name(latest.principal)], '.'],
       ),
-      route.params.has('restore') ? rollbackSection(data, route, reload) : changeSection(data, route),
+      route.params.has('restore') ? rollbackSection(data, route, local) : changeSection(data, route),
       section(
         'Kept versions',
         page.items.length > 0 ? versionTable(page.items, data, route) : hint('No change has been recorded yet.'),
@@ -166,23 +170,28 @@ function changeSection({ revision, comparison }, route) {
   );
 }
 
-/** @type {(data: Data, route: Route, reload: () => void) => View} */
-function rollbackSection({ scope, revision, comparison }, route, reload) {
+/** @type {(data: Data, route: Route, local: { comment: string }) => View} */
+function rollbackSection({ scope, revision, comparison }, route, local) {
   if (revision === undefined || !comparison) return null;
   const label = labelOf(scope.key ?? scope.prefix);
   const mayWrite = scope.key
     ? may('write', 'kv', label)
     : scopes('write', 'kv').prefixes.some((it) => label.startsWith(it));
   const rollBack = async () => {
-    if (await confirmRollback(scope, comparison)) location.assign(hrefWith(route, { restore: null }));
-    reload();
+    const outcome = await confirmRollback(scope, comparison, local.comment);
+    if (!outcome) return null;
+
+    local.comment = outcome.error ? outcome.values.comment : '';
+    if (outcome.error) return notice('warn', 'Nothing was rolled back, because a key has changed since the preview.');
+    location.assign(hrefWith(route, { restore: null }));
+    return null;
   };
   return section(
     `Rollback to revision ${revision}`,
     comparisonView(comparison, 'A rollback would change nothing.'),
     hasRollback(comparison) &&
       (mayWrite
-        ? h('div.actions', null, button('Roll back', rollBack, 'danger'))
+        ? h('div.actions', null, actionButton('Roll back', rollBack, { class: 'danger' }))
         : hint('A rollback requires the permission to write these keys.')),
   );
 }
