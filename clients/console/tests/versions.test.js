@@ -81,3 +81,15 @@ withAuth('offers a rollback only to a writer, and names the versioned prefixes',
   await follow(page, 'v-read/');
   await sees(answer(page), 'Each key under v-read/ keeps its last 20 versions.');
 });
+
+withoutAuth('compares two older versions that are not adjacent', async ({ api, open }) => {
+  await api.put('/v1/versions/policies?prefix=v-far/');
+  const revisions = [];
+  for (const value of ['one', 'two', 'three', 'four'])
+    revisions.push((await api.put('/v1/kv/v-far/k', value)).revision);
+  const [first, , third] = revisions;
+  const page = await open(`#/keys/v-far/k?versions=true&at=${first}`);
+  const row = page.getByRole('row').filter({ has: page.getByRole('link', { name: String(third), exact: true }) });
+  await follow(row, `Compare with ${first}`);
+  assert.deepEqual(await changedLines(region(page, `Change from revision ${first} to ${third}`)), ['−one', '+three']);
+});

@@ -19,7 +19,7 @@ import { COMMENT_INPUT, CONFLICTS } from './editor.js';
  * @property {View} [drawn] The keys of `diff`, which are costly to draw.
  * @property {string[]} [skipped] The keys that a rollback leaves alone.
  */
-/** @typedef {(reader: import('../../api/reader.js').Reader, scope: Scope, revision: number) => Promise<Comparison>} Loader */
+/** @typedef {(reader: import('../../api/reader.js').Reader, scope: Scope, revision: number, from?: number) => Promise<Comparison>} Loader */
 
 const SHOWN_KEYS = 50;
 
@@ -33,9 +33,9 @@ async function compare(reader, params) {
   }
 }
 
-/** Loads what changed at a revision. @type {Loader} */
-export async function loadChange(reader, scope, revision) {
-  const found = await compare(reader, { ...scope, from: Math.max(revision - 1, 0), to: revision });
+/** Loads what changed up to a revision, by default at that revision alone. @type {Loader} */
+export async function loadChange(reader, scope, revision, from = Math.max(revision - 1, 0)) {
+  const found = await compare(reader, { ...scope, from, to: revision });
   return { ...found, drawn: found.diff && drawKeys(found.diff) };
 }
 

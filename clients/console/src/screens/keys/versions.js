@@ -1,6 +1,7 @@
 // The screen of the versions that a key or a folder keeps: who changed what and why, and the way back.
 //
-// `at=N` shows the change at revision N, and `restore=N` shows what a rollback to revision N would do.
+// `at=N` shows the change at revision N, or with `from=M` all changes since revision M.
+// `restore=N` shows what a rollback to revision N would do.
 
 import { may, scopes } from '../../api/account.js';
 import { ApiError } from '../../api/http.js';
@@ -59,7 +60,8 @@ export const versionsScreen = defineScreen({
     const selected = params.get('restore') ?? params.get('at');
     const revision = selected === null ? page.items.at(0)?.revision : parseRevision(selected);
     if (revision === undefined) return { scope, page };
-    const comparison = await (params.has('restore') ? loadRollback : loadChange)(reader, scope, revision);
+    const from = params.has('from') ? parseRevision(params.get('from') ?? '') : undefined;
+    const comparison = await (params.has('restore') ? loadRollback : loadChange)(reader, scope, revision, from);
     return { scope, page, revision, comparison };
   },
 
@@ -117,9 +119,9 @@ function notVersioned(label, policies) {
   ];
 }
 
-/** Returns the address of this screen and page with another selection. @type {(route: Route, selection: { at?: number, restore?: number }) => string} */
-function selecting(route, { at, restore }) {
-  return hrefWith(route, { at, restore, cursor: route.params.get('cursor') });
+/** Returns the address of this screen and page with another selection. @type {(route: Route, selection: { at?: number, from?: number, restore?: number }) => string} */
+function selecting(route, { at, from, restore }) {
+  return hrefWith(route, { at, from, restore, cursor: route.params.get('cursor') });
 }
 
 /** @type {(versions: Schemas['KeyVersion'][], data: Data, route: Route) => View} */
@@ -136,6 +138,12 @@ function versionTable(versions, { scope, revision: selected }, route) {
       },
       revision,
     );
+  /** @type {(version: Schemas['KeyVersion']) => View} */
+  const compareLink = ({ revision }) => {
+    if (selected === undefined || revision === selected) return null;
+    const range = { from: Math.min(revision, selected), at: Math.max(revision, selected) };
+    return h('a', { href: selecting(route, range), onclick: () => scrollTo(0, 0) }, `Compare with ${selected}`);
+  };
   return table('Versions', versions, (it) => `${it.revision} ${it.key ?? it.key_base64}`, [
     { label: 'Revision', kind: 'tight', cell: link },
     {
@@ -150,17 +158,19 @@ function versionTable(versions, { scope, revision: selected }, route) {
     { label: 'Change', cell: describeChange },
     versions.some((it) => it.principal) && { label: 'Author', cell: (it) => it.principal && name(it.principal) },
     { label: 'Comment', kind: 'wide', cell: (it) => it.comment && name(it.comment, 512) },
+    { label: 'Compare', kind: 'tight', cell: compareLink },
   ]);
 }
 
 /** @type {(data: Data, route: Route) => View} */
 function changeSection({ revision, comparison }, route) {
   if (revision === undefined || !comparison) return null;
+  const from = route.params.get('from');
   const link = (/** @type {string} */ text, /** @type {number} */ restore) =>
     h('a', { href: selecting(route, { restore }) }, text);
   return section(
-    `Change at revision ${revision}`,
-    comparisonView(comparison, 'No selected key changed at this revision.'),
+    from ? `Change from revision ${from} to ${revision}` : `Change at revision ${revision}`,
+    comparisonView(comparison, 'No selected key has changed.'),
     hint(
       'Preview a rollback to ',
       comparison.diff && [link('before this change', comparison.diff.from), ' or to '],
