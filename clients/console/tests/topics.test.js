@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { tokenWith } from './support/claims.js';
-import { inBothModes, path, sees, seesNo, withAuth, withoutAuth } from './support/index.js';
-import { answer, go } from './support/page.js';
+import { inBothModes, path, sees, seesNo, startCluster, until, withAuth, withoutAuth } from './support/index.js';
+import { answer, click, confirm, go } from './support/page.js';
 
 inBothModes('shows which subscription is behind, and by how much', async ({ api, open }) => {
   const topic = '/v1/topics/shipments';
@@ -17,7 +17,7 @@ inBothModes('shows which subscription is behind, and by how much', async ({ api,
   const page = await open('#/topics?contains=shipm');
   await sees(page, 'analytics is 3 messages behind on shipments');
   await page.getByRole('table').getByRole('link', { name: 'shipments' }).click();
-  await sees(page.getByRole('row', { name: 'analytics' }), 'behind 3');
+  await sees(page.getByRole('row', { name: 'analytics' }), 'behind by 3');
   await sees(page.getByRole('row', { name: 'billing' }), 'caught up');
 
   await consume('analytics');
@@ -52,12 +52,15 @@ withAuth('shows the state of a forwarding subscription’s queue, and that queue
   const page = await open('#/topics/invoices');
   await sees(answer(page), 'billing has 1 dead letter in its queue.');
   await api.post('/v1/topics/invoices/messages', 'unprocessed');
-  await sees(page.getByRole('row', { name: 'billing' }), 'behind no consumer dead letters');
+  await sees(
+    page.getByRole('row', { name: 'billing' }),
+    '1 dead letter in its queue 1 waiting message in its queue no consumer',
+  );
 
   await page.locator('[data-label="Dead letters"] a').click();
   await sees(page.getByRole('table', { name: 'Dead letters' }), 'poison');
   await page.getByRole('table', { name: 'Sources' }).getByRole('link', { name: 'billing' }).click();
-  await sees(answer(page), 'billing is 1 message behind', 'Its queue has 1 dead letter.');
+  await sees(answer(page), 'billing has 1 dead letter in its queue. It has 1 waiting message in its queue.');
 
   const limited = await open('#/topics/invoices', { token: await tokenWith(api, 'invoicing', 'read topics/invoices') });
   await sees(limited.getByRole('row', { name: 'billing' }), 'queue not read');
@@ -73,10 +76,10 @@ withAuth('lists a topic as troubled while the queue that it feeds is', async ({ 
   await api.post(path`/v1/queues/fed-dead/nack?fatal=true&receipt=${items[0].receipt}`);
 
   const page = await open('#/topics?contains=fed.');
-  await sees(page.getByRole('row', { name: 'fed.dead' }), 'dead letters in its queue');
+  await sees(page.getByRole('row', { name: 'fed.dead' }), 'copy: 1 dead letter in its queue');
   await sees(page.getByRole('row', { name: 'fed.slow' }), 'caught up');
   await api.post('/v1/topics/fed.slow/messages', 'unprocessed');
-  await sees(page.getByRole('row', { name: 'fed.slow' }), 'behind: copy by 1');
+  await sees(page.getByRole('row', { name: 'fed.slow' }), 'copy: 1 waiting message in its queue');
 
   await page.getByRole('link', { name: 'With lag or problems (2)' }).click();
   await seesNo(page, 'fed.idle');
@@ -88,6 +91,8 @@ withAuth('lists a topic as troubled while the queue that it feeds is', async ({ 
   const limited = await open('#/topics', { token: await tokenWith(api, 'feeding', 'read topics/fed.*') });
   await sees(answer(limited), 'Not all queues that topics may feed were checked.');
   await seesNo(limited, 'caught up');
+  await api.put('/v1/topics/fed.plain/subscriptions/reader', {});
+  await sees(limited.getByRole('row', { name: 'fed.plain' }), 'caught up');
 });
 
 withAuth('lists the subscriptions of matching patterns, as far as the user may read them', async ({ api, open }) => {
@@ -110,7 +115,7 @@ withAuth('lists the subscriptions of matching patterns, as far as the user may r
   assert.deepEqual(await patterns(page), ['pay.>', 'pay.a.b.c.d.*']);
 
   await go(page, '#/topics?contains=pay.');
-  await sees(page.getByRole('row', { name: 'pay.asia' }), 'matched by pay.*');
+  await sees(page.getByRole('row', { name: 'pay.asia' }), 'only pattern subscriptions 0 2');
   await seesNo(page, 'no subscriptions');
 
   const limited = await open('#/topics/pay.eu', { token: await tokenWith(api, 'payments', 'read topics/pay.*') });
@@ -146,4 +151,57 @@ withoutAuth('tells a default limit from one that is set or lifted', async ({ api
   await sees(page, 'Maximum age 1h', 'Maximum size unlimited');
   await api.put('/v1/topics/limited', { max_age: '0s' });
   await sees(page, 'Maximum age unlimited');
+});
+
+withoutAuth("shows a loss in a subscription's queue on every page, until it is dismissed", async ({ api, open }) => {
+  await api.put('/v1/queues/perishable-jobs', { retention: '1s' });
+  await api.put('/v1/topics/perishable/subscriptions/copy', { forward_to: 'perishable-jobs' });
+  for (const value of 'abcdef') await api.post('/v1/topics/perishable/messages', value);
+  await until(async () => (await api.get('/v1/queues/perishable-jobs')).dropped === 6);
+
+  const page = await open();
+  const seesEverywhere = async (state) => {
+    for (const address of ['?contains=perishable', '/perishable', '/perishable/subscriptions/copy']) {
+      await go(page, `#/topics${address}`);
+      await page.reload();
+      await sees(page.locator('.screen .badge'), state);
+    }
+  };
+  await seesEverywhere(/^6 lost messages in its queue$/);
+  await api.post('/v1/attention/dismiss?family=queues&name=perishable-jobs');
+  await seesEverywhere(/^caught up$/);
+});
+
+withoutAuth("keeps a subscription's lag apart from the backlog of its queue", async ({ api, open }) => {
+  await api.put('/v1/queues/narrow-jobs', { max_length: 5 });
+  await api.put('/v1/topics/narrow/subscriptions/copy', { forward_to: 'narrow-jobs' });
+  for (const value of '123456789') await api.post('/v1/topics/narrow/messages', value);
+
+  const page = await open('#/topics/narrow/subscriptions/copy');
+  await sees(answer(page), 'copy is 4 messages behind', 'It has 5 waiting messages in its queue.');
+});
+
+withoutAuth('attributes a problem to its own subscription, and a loss to its pattern', async ({ t, open }) => {
+  const cluster = await startCluster({ size: 1, flags: ['--attention-after', '1ms'] });
+  t.after(() => cluster.stop());
+  const api = cluster.api();
+  await api.put('/v1/topics/news.eu', { max_messages: 1 });
+  await api.put('/v1/topics/news.us', {});
+  for (const topic of ['news.eu', 'news.*']) await api.put(`/v1/topics/${topic}/subscriptions/slow`, {});
+  for (const value of 'abc') await api.post('/v1/topics/news.eu/messages', value);
+  await api.put('/v1/topics/news.eu/subscriptions/fresh', {});
+
+  const page = await open('#/topics/news.eu/subscriptions/fresh', { url: cluster.url });
+  await sees(answer(page), 'fresh is not behind.');
+  await seesNo(page, 'slow', 'Dismiss');
+
+  await go(page, '#/topics/news.us');
+  await sees(page.locator('.badge.idle'), '2 lost messages across news.*');
+  assert.equal(await page.locator('.screen .badge:is(.bad, .warn)').count(), 0);
+
+  await go(page, '#/topics/news.eu/subscriptions/slow');
+  await sees(page, 'with messages but no consumer');
+  await click(page, 'Dismiss the problem of slow');
+  await confirm(page, 'Dismiss problem');
+  await seesNo(page, 'lost');
 });

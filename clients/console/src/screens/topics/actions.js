@@ -9,7 +9,7 @@ import { h } from '../../ui/dom.js';
 import { parseClockTime } from '../../ui/format.js';
 import { name, notice } from '../../ui/text.js';
 import { isPattern } from './patterns.js';
-import { lagText } from './subscriptions.js';
+import { lagText } from './state.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['Subscription']} Subscription */

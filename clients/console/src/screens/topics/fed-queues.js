@@ -1,10 +1,12 @@
-// Finds the topics that forward into a queue with a backlog or dead letters. The server's `attention` filter omits them.
+// Finds the topics that forward into a queue that is in trouble. The server's `attention` filter omits them.
 
 import { scopes } from '../../api/account.js';
 import { path } from '../../api/http.js';
 import { scan } from '../../ui/listing.js';
+import { loadProblems } from '../../ui/problems.js';
 import { readSources } from '../queues/neighbors.js';
-import { isDeadLetterName, waitingIn, withoutDeadSuffix } from '../queues/reads.js';
+import { withoutDeadSuffix } from '../queues/reads.js';
+import { queueFindings } from './state.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('../../api/reader.js').Reader} Reader */
@@ -13,7 +15,6 @@ import { isDeadLetterName, waitingIn, withoutDeadSuffix } from '../queues/reads.
 /**
  * @typedef {object} Feeders
  * @property {Listing} listing The listing, with these topics among the troubled ones.
- * @property {Set<string>} withDeadLetters The topics that feed a queue with dead letters.
  * @property {boolean} isComplete Whether all queues were checked.
  */
 
@@ -23,14 +24,11 @@ const MAX_READS = 20;
 
 /** @type {(reader: Reader, listing: Listing, contains: string | null, isFirstPage: boolean) => Promise<Feeders>} */
 export async function withFeeders(reader, listing, contains, isFirstPage) {
-  if (listing.total.count === 0) return { listing, withDeadLetters: new Set(), isComplete: true };
+  if (listing.total.count === 0) return { listing, isComplete: true };
 
   const queues = await troubledQueues(reader);
   const sources = await Promise.all(queues.names.slice(0, MAX_READS).map((it) => readSources(reader, it)));
-  const topicsOf = (/** @type {typeof sources} */ lists) =>
-    new Set(lists.flatMap((list) => list.items.map((it) => it.topic)));
-
-  const names = [...topicsOf(sources)].filter(
+  const names = [...new Set(sources.flatMap((list) => list.items.map((it) => it.topic)))].filter(
     (name) =>
       name.startsWith(listing.prefix ?? '') &&
       name.toLowerCase().includes(contains?.toLowerCase() ?? '') &&
@@ -41,7 +39,6 @@ export async function withFeeders(reader, listing, contains, isFirstPage) {
 
   return {
     listing: including(listing, added, isFirstPage),
-    withDeadLetters: topicsOf(sources.slice(0, queues.withDeadLetters)),
     isComplete:
       queues.isComplete &&
       Math.max(queues.names.length, names.length) <= MAX_READS &&
@@ -49,10 +46,7 @@ export async function withFeeders(reader, listing, contains, isFirstPage) {
   };
 }
 
-/**
- * Names the queues with dead letters, and then those with a backlog.
- * @type {(reader: Reader) => Promise<{ names: string[], withDeadLetters: number, isComplete: boolean }>}
- */
+/** @type {(reader: Reader) => Promise<{ names: string[], isComplete: boolean }>} */
 async function troubledQueues(reader) {
   const prefixes = scopes('read', 'queues').prefixes.slice(0, MAX_READS);
   /** @type {Queues[]} */
@@ -60,19 +54,25 @@ async function troubledQueues(reader) {
     prefixes.map((it) => scan(reader, 'v1/queues', { prefix: it || null, limit: MAX_LISTED_QUEUES })),
   );
   const queues = pages.flatMap((page) => page.items);
-
-  // An unconfigured queue is not listed while it is empty, but its dead-letter queue is.
-  const dying = new Set(
-    queues
-      .filter((it) => it.dead > 0 || (isDeadLetterName(it.name) && it.length > 0))
-      .map((it) => withoutDeadSuffix(it.name)),
+  const dropping = prefixes.filter((prefix) => queues.some((it) => it.dropped && it.name.startsWith(prefix)));
+  const problems = await Promise.all(
+    dropping.map((it) => loadProblems(reader, { family: 'queues', prefix: it || null })),
   );
-  const behind = queues.filter((it) => !isDeadLetterName(it.name) && waitingIn(it) > 0).map((it) => it.name);
+  const losses = new Map(
+    problems.flatMap((it) => it.items.filter(({ lost }) => lost).map(({ name, lost }) => [name, lost])),
+  );
 
+  const troubled = queues.filter((queue) => {
+    const target = { queueName: queue.name, queue, deadName: null, dead: queue.dead, lost: losses.get(queue.name) };
+    return queueFindings(target).length > 0;
+  });
   return {
-    names: [...new Set([...dying, ...behind])],
-    withDeadLetters: dying.size,
-    isComplete: prefixes.includes('') && pages.every((page) => !page.next_cursor),
+    // An unconfigured queue is not listed while it is empty, but its dead-letter queue is.
+    names: [...new Set(troubled.map((it) => withoutDeadSuffix(it.name)))],
+    isComplete:
+      prefixes.includes('') &&
+      pages.every((page) => !page.next_cursor) &&
+      problems.every((it) => it.items.length === it.total),
   };
 }
 

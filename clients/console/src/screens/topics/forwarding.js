@@ -1,44 +1,35 @@
-// Adds the state of its queue to a forwarding subscription. Messages wait and fail there, so its own figures look healthy.
+// Reads the queue of a forwarding subscription. Messages wait, fail and get lost there, so its own figures look healthy.
 
 import { may } from '../../api/account.js';
-import { mayAffect, readQueue, waitingIn } from '../queues/reads.js';
+import { loadProblems } from '../../ui/problems.js';
+import { mayAffect, readQueue } from '../queues/reads.js';
 
-/** @typedef {import('../queues/reads.js').QueueState} QueueState */
+/** @typedef {import('../../api/reader.js').Reader} Reader */
+/** `lost` counts the lost messages that have not been dismissed. @typedef {import('../queues/reads.js').QueueState & { lost?: number }} Target */
 /**
  * `target` is absent if the subscription does not forward, or if its queue was not read.
- * @typedef {import('../../api/http.js').Schemas['Subscription'] & { target?: QueueState }} Subscription
+ * @typedef {import('../../api/http.js').Schemas['Subscription'] & { target?: Target }} Subscription
  */
 
 /** Each queue costs a request or two. */
 const MAX_QUEUES = 50;
 
-/** @type {(reader: import('../../api/reader.js').Reader, subscriptions: Subscription[]) => Promise<Subscription[]>} */
+/** @type {(reader: Reader, subscriptions: Subscription[]) => Promise<Subscription[]>} */
 export async function withQueues(reader, subscriptions) {
   const names = [...new Set(subscriptions.flatMap((it) => it.forward_to ?? []))];
   const readable = names.filter((it) => may('read', 'queues', it)).slice(0, MAX_QUEUES);
-  const targets = await Promise.all(readable.map((it) => readQueue(reader, it)));
-
-  return subscriptions.map((subscription) => {
-    const target = targets.find((it) => it.queueName === subscription.forward_to);
-    return target ? including(subscription, target) : subscription;
-  });
+  const targets = await Promise.all(readable.map((it) => readTarget(reader, it)));
+  return subscriptions.map((own) => ({ ...own, target: targets.find((it) => it.queueName === own.forward_to) }));
 }
 
-/** @type {(subscription: Subscription, target: QueueState) => Subscription} */
-function including(subscription, target) {
-  const { delayed = 0, in_flight: inFlight = 0, oldest, totals } = target.queue ?? {};
-  const waiting = waitingIn(target.queue);
+/** @type {(reader: Reader, queueName: string) => Promise<Target>} */
+async function readTarget(reader, queueName) {
+  const state = await readQueue(reader, queueName);
+  if (!state.queue?.dropped) return state;
 
-  return {
-    ...subscription,
-    ...(waiting > 0 && oldest && { oldest }),
-    target,
-    lag: subscription.lag + waiting,
-    in_flight: inFlight,
-    returned: delayed,
-    acked: totals?.acked ?? 0,
-    dead: target.dead,
-  };
+  // `dropped` is a lifetime total. Only the problem ends with a dismissal.
+  const { items } = await loadProblems(reader, { family: 'queues', name: queueName });
+  return { ...state, lost: items.find((it) => it.lost)?.lost };
 }
 
 /** @type {(subscription: Subscription) => boolean} */

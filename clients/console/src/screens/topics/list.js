@@ -10,59 +10,61 @@ import { age, badge, name, objectLink, series } from '../../ui/text.js';
 import { publishRequest } from './actions.js';
 import { withFeeders } from './fed-queues.js';
 import { withQueues } from './forwarding.js';
-import { covers, isPattern } from './patterns.js';
-import { byLag, lagSentence, lagText, subscriptionsOf } from './subscriptions.js';
+import { isCaughtUp, stateBadges, stateSentence, worstFirst } from './state.js';
+import { subscriptionsOf } from './subscriptions.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {Schemas['Subscription']} Subscription */
+/** @typedef {import('./forwarding.js').Subscription} Subscription */
 /** @typedef {import('../../ui/dom.js').View} View */
 
 /** The list reads the subscriptions of this many topics, with one request each. */
-const EXPLAINED_TOPICS = 10;
+const EXPLAINED_TOPICS = 20;
+/** A topic's row names this many subscriptions that are not caught up. */
+const SHOWN_SUBSCRIPTIONS = 3;
 
 export const listScreen = defineScreen({
   async load(reader, route) {
     /** @type {import('../../ui/listing.js').Listing<Schemas['Topic']>} */
     const own = await loadListing(reader, route, 'topics');
-    const feeders = await withFeeders(reader, own, route.params.get('contains'), !route.params.has('cursor'));
-
-    const pages = await Promise.all(
-      feeders.listing.troubled.slice(0, EXPLAINED_TOPICS).map((it) => subscriptionsOf(reader, it.name, null)),
+    const { listing, isComplete } = await withFeeders(
+      reader,
+      own,
+      route.params.get('contains'),
+      !route.params.has('cursor'),
     );
+
+    // If the troubled topics are all known, the others are caught up without a read.
+    const isChecked = isComplete && listing.attention.count === listing.troubled.length && !listing.attention.isPartial;
+    const isSuspect = (/** @type {Schemas['Topic']} */ topic) =>
+      !isChecked || listing.troubled.some((it) => it.name === topic.name);
+    const suspects = listing.items.filter((it) => it.subscriptions > 0 && isSuspect(it)).map((it) => it.name);
+    const pages = await Promise.all(suspects.slice(0, EXPLAINED_TOPICS).map((it) => subscriptionsOf(reader, it, null)));
+    const unread = suspects.filter((_, index) => index >= pages.length || pages[index]?.next_cursor);
+
     const subscriptions = await withQueues(
       reader,
       pages.flatMap((page) => page?.items ?? []),
     );
-    return { ...feeders, behind: byLag(subscriptions).filter((it) => it.lag > 0) };
+    return { listing, isComplete, unread, troubled: worstFirst(subscriptions.filter((it) => !isCaughtUp(it))) };
   },
 
   dependsOn: (family) => family === 'topics' || family === 'queues',
 
-  view({ listing, behind, withDeadLetters, isComplete }, { route }) {
-    const troubled = new Set(listing.troubled.map((it) => it.name));
-    const patterns = listing.items.map((it) => it.name).filter((it) => isPattern(it));
-    const hasAllPatterns = listing.prefix === '' && !listing.next && route.params.size === 0;
-
+  view({ listing, isComplete, unread, troubled }, { route }) {
     /** @type {(topic: Schemas['Topic']) => View} */
     const state = (topic) => {
-      const slowest = behind.find((it) => it.topic === topic.name);
-      const dead = withDeadLetters.has(topic.name) ? [badge('warn', 'dead letters in its queue'), ' '] : [];
-      const marks = [...problemBadges(listing.problems, topic.name), ...dead];
-      if (slowest) return [marks, badge('idle', 'behind'), ': ', name(slowest.name), ` by ${lagText(slowest)}`];
-      if (troubled.has(topic.name)) return marks.length > 0 ? marks : badge('idle', 'behind');
-
-      const matching = isPattern(topic.name) ? [] : patterns.filter((it) => covers(it, topic.name));
-      if (matching.length > 0) return ['matched by ', series(matching.map((it) => objectLink('topics', it)))];
-      if (topic.subscriptions === 0)
-        return badge('idle', hasAllPatterns ? 'no subscriptions' : 'no direct subscriptions');
-      const isChecked = isComplete && listing.attention.count === troubled.size && !listing.attention.isPartial;
-      return isChecked && badge('ok', 'caught up');
+      const marks = problemBadges(listing.problems, topic.name);
+      const own = troubled.filter((it) => it.topic === topic.name).map((it) => [name(it.name), ': ', stateBadges(it)]);
+      if (own.length + marks.length > 0) return [marks, series(own, SHOWN_SUBSCRIPTIONS)];
+      if (unread.includes(topic.name)) return badge('idle', 'not checked');
+      if (topic.subscriptions > 0) return badge('ok', 'caught up');
+      return badge('idle', topic.pattern_subscriptions ? 'only pattern subscriptions' : 'no subscriptions');
     };
     return [
       listingHeading(
         'Topics',
         listing,
-        listSentence(listing, behind, route.params.has('contains')),
+        listSentence(listing, troubled, route.params.has('contains')),
         !isComplete && ' Not all queues that topics may feed were checked.',
       ),
       listingView(listing, route, {
@@ -73,6 +75,11 @@ export const listScreen = defineScreen({
             { label: 'Topic', cell: (it) => objectLink('topics', it.name) },
             { label: 'State', kind: 'wide', cell: state },
             { label: 'Subscriptions', kind: 'number', cell: (it) => count(it.subscriptions) },
+            topics.some((it) => it.pattern_subscriptions) && {
+              label: 'By pattern',
+              kind: 'number',
+              cell: (it) => count(it.pattern_subscriptions ?? 0),
+            },
             { label: 'Messages', kind: 'number', cell: (it) => count(it.messages) },
             { label: 'Size', kind: 'number', cell: (it) => bytes(it.bytes) },
             { label: 'Oldest', kind: 'number', cell: (it) => it.first_time && age(it.first_time) },
@@ -82,11 +89,11 @@ export const listScreen = defineScreen({
   },
 });
 
-/** @type {(listing: import('../../ui/listing.js').Listing<Schemas['Topic']>, behind: Subscription[], isSearch: boolean) => View} */
+/** @type {(listing: import('../../ui/listing.js').Listing<Schemas['Topic']>, troubled: Subscription[], isSearch: boolean) => View} */
 function listSentence({ total, attention }, [worst], isSearch) {
   const noun = isSearch ? 'matching topic' : 'topic';
   const troubled = `${totalText(attention)} ${noun}${attention.count === 1 ? ' has' : 's have'} lag or problems.`;
-  if (worst) return [lagSentence(worst, true), attention.count > 1 && ` ${troubled}`];
+  if (worst) return [stateSentence(worst), attention.count > 1 && ` ${troubled}`];
   if (attention.count > 0) return troubled;
   if (attention.isPartial) return `There are ${totalText(total)} ${noun}s, and not all of them were checked.`;
   if (total.count === 0) return `There are no ${noun}s.`;

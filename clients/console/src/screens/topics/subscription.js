@@ -11,9 +11,10 @@ import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { actionButton } from '../../ui/result.js';
 import { answer, facts, heading, hint, name, objectLink, ownerLink, relativeTime, section } from '../../ui/text.js';
 import { maySeek, seek } from './actions.js';
-import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
+import { mayAffectQueue, withQueues } from './forwarding.js';
 import { covers } from './patterns.js';
-import { countedLag, deadLetterLink, lagSentence, stateBadges } from './subscriptions.js';
+import { stateBadges, stateSentence } from './state.js';
+import { countedLag, deadLetterLink } from './subscriptions.js';
 
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
 /** @typedef {import('../../ui/dom.js').View} View */
@@ -49,7 +50,8 @@ export const subscriptionScreen = defineScreen({
     const [subscription] = own ? await withQueues(reader, [own]) : [null];
 
     if (!reader.stale) local.recording.add(readingOf(subscription));
-    return { topic, subscriptionName, subscription, problems };
+    const items = problems.items.filter((it) => (subscriptionOf(it) ?? subscriptionName) === subscriptionName);
+    return { topic, subscriptionName, subscription, problems: { ...problems, items, total: items.length } };
   },
 
   dependsOn: (family, changed, _, { topic, subscription }) =>
@@ -82,6 +84,11 @@ export const subscriptionScreen = defineScreen({
   },
 });
 
+/** Some problems name their subscription only in their message. @type {(problem: import('../../ui/problems.js').Problem) => string | undefined} */
+function subscriptionOf({ subscription, message }) {
+  return subscription ?? /subscription,? `([^`]*)`/.exec(message)?.[1];
+}
+
 /** @type {(subscription: Subscription | null) => import('../../ui/activity/rates.js').Reading} */
 function readingOf(subscription) {
   const time = steadyNow();
@@ -95,26 +102,22 @@ function readingOf(subscription) {
 function sentence(subscription) {
   const unfinished = subscription.in_flight + subscription.returned;
   return [
-    subscription.lag > 0 || subscription.lag_is_more
-      ? lagSentence(subscription, false)
-      : [name(subscription.name), hasUnknownQueue(subscription) ? ' has forwarded all messages.' : ' is not behind.'],
+    stateSentence(subscription, subscription.topic),
     subscription.held_back === 'permission_denied' &&
       ' The roles that set up its forwarding may no longer read the topics or write the queue. Grant that access, or set the subscription again with credentials that have it.',
     unfinished > 0 && ` ${plural(unfinished, 'delivered message is', 'delivered messages are')} not yet acknowledged.`,
-    subscription.target && subscription.dead > 0 && ` Its queue has ${plural(subscription.dead, 'dead letter')}.`,
   ];
 }
 
 /** @type {(subscription: Subscription) => View} */
 function totals(subscription) {
-  const { forward_to: queue, delivered, acked, dead, gaps, last_read: lastRead, consumer } = subscription;
+  const { forward_to: queue, delivered, acked, gaps, last_read: lastRead, consumer } = subscription;
   return facts([
-    ['State', stateBadges(subscription)],
+    ['State', stateBadges(subscription, subscription.topic)],
     ['Forwards to', queue && objectLink('queues', queue)],
     [queue ? 'Forwarded' : 'Delivered', count(delivered)],
     ['Acknowledged', !queue && count(acked)],
-    ['Dead letters', dead > 0 && deadLetterLink(subscription)],
-    ['Lost messages', subscription.lost && count(subscription.lost)],
+    ['Dead letters', deadLetterLink(subscription) || null],
     ['Gaps', gaps > 0 && count(gaps)],
     ['Last read', !queue && (lastRead ? relativeTime(lastRead) : 'never')],
     ['Consumer', ownerLink({ session: consumer })],

@@ -7,16 +7,17 @@ import { href } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
-import { bytes, count, plural } from '../../ui/format.js';
+import { bytes, count } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
 import { answer, facts, heading, hint, name, objectLink, prose, relativeTime, section, series } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
 import { publish, publishRequest } from './actions.js';
-import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
+import { mayAffectQueue, withQueues } from './forwarding.js';
 import { covers, isPattern, mayReadAll, patternsOf } from './patterns.js';
-import { byLag, lagSentence, subscriptionTable, subscriptionsOf } from './subscriptions.js';
+import { isCaughtUp, stateSentence, worstFirst } from './state.js';
+import { subscriptionTable, subscriptionsOf } from './subscriptions.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
@@ -72,7 +73,9 @@ export const topicScreen = defineScreen({
           }),
       pager(route, consumers.next),
       consumers.items.some((it) => it.target) &&
-        hint('The figures of a forwarding subscription include its whole queue.'),
+        hint(
+          'For a forwarding subscription, Lag and Oldest cover what it has not forwarded yet. The other figures are those of its whole queue.',
+        ),
       !isPattern(topicName) && patternHints(consumers, hasDeadLetters),
     );
 
@@ -130,23 +133,18 @@ async function consumersOf(reader, topic, cursor) {
   const pages = await Promise.all(listed.map((it) => subscriptionsOf(reader, it, null)));
 
   const subscriptions = [own, ...pages].flatMap((page) => page?.items ?? []);
-  const items = byLag(await withQueues(reader, subscriptions));
+  const items = worstFirst(await withQueues(reader, subscriptions));
   const unlisted = patterns.filter((_, index) => index >= pages.length || pages[index]?.next_cursor);
   return { items, next: own?.next_cursor, patterns, unlisted, isPartial };
 }
 
 /** @type {(topic: string, consumers: Consumers, isLaterPage: boolean) => View} */
 function sentence(topic, { items, next, unlisted, isPartial }, isLaterPage) {
-  const [worst] = items;
-  if (worst?.lag > 0) return lagSentence(worst, worst.topic !== topic);
-
-  const failing = items.find((it) => it.target && it.dead > 0);
-  if (failing) return [name(failing.name), ` has ${plural(failing.dead, 'dead letter')} in its queue.`];
-  if (items.some(hasUnknownQueue))
-    return 'No subscription is behind in forwarding, but not all of their queues were read.';
+  const troubled = items.find((it) => !isCaughtUp(it));
+  if (troubled) return stateSentence(troubled, topic);
 
   const isComplete = !next && !isLaterPage && !isPartial && unlisted.length === 0 && mayReadAll('');
-  if (worst) return `No subscription ${isComplete ? '' : 'on this page '}is behind.`;
+  if (items.length > 0) return `No subscription ${isComplete ? '' : 'on this page '}is behind.`;
   return `This topic has no ${isComplete ? '' : 'direct '}subscriptions.`;
 }
 
