@@ -191,3 +191,14 @@ withAuth('offers to dismiss lost messages only to those who may configure the qu
   await seesNo(page, 'has lost 1 message');
   assert.equal((await api.get('/v1/attention?family=queues&name=leaky')).total, 0);
 });
+
+withoutAuth('dismisses only the losses that the dialog shows', async ({ api, open }) => {
+  await api.post('/v1/queues/leaking/messages?ttl=1s', 'x');
+  const page = await open('#/queues/leaking');
+  await click(page, 'Dismiss the problem of leaking');
+  await api.post('/v1/queues/leaking/messages?ttl=1s', 'y');
+  await until(async () => (await api.get('/v1/queues/leaking')).dropped === 2);
+  await sees(page.getByRole('dialog'), 'the 1 lost message');
+  await confirm(page, 'Dismiss problem');
+  await sees(page, 'Nothing was dismissed, because more was lost meanwhile', 'has lost 2 messages');
+});

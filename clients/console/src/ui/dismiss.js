@@ -5,7 +5,7 @@ import { confirmAction } from './confirm.js';
 import { h } from './dom.js';
 import { plural } from './format.js';
 import { actionButton } from './result.js';
-import { name } from './text.js';
+import { name, notice } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
 /** @typedef {import('./problems.js').Problem} Problem */
@@ -28,7 +28,9 @@ function mayDismiss({ family = '', name: object = '', subscription }) {
 /** @type {(problem: Problem, subject: string) => Promise<View>} */
 async function dismiss({ family, name: object, subscription, lost }, subject) {
   const params = object === undefined ? { family, unlisted: 'true' } : { family, name: object, subscription };
-  await confirmAction({
+  // The server dismisses nothing if more messages are lost by now. A service loses none.
+  const shown = family === 'services' ? undefined : (lost ?? 0);
+  const outcome = await confirmAction({
     title: ['Dismiss the problem of ', name(subject), '?'],
     detail: h(
       'p',
@@ -38,7 +40,10 @@ async function dismiss({ family, name: object, subscription, lost }, subject) {
     ),
     label: 'Dismiss problem',
     isDestructive: true,
-    requests: () => [{ method: 'POST', path: 'v1/attention/dismiss', params }],
+    requests: () => [{ method: 'POST', path: 'v1/attention/dismiss', params: { ...params, lost: shown } }],
   });
-  return null;
+  if (!outcome) return null;
+
+  const [{ deleted }] = /** @type {{ deleted: number }[]} */ (outcome.responses);
+  return !deleted && notice('warn', 'Nothing was dismissed, because more was lost meanwhile or the problem had ended.');
 }
