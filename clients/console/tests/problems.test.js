@@ -99,7 +99,7 @@ withoutAuth('links from the Overview to the retry of dead letters', async ({ t, 
     const row = problems(page).getByRole('listitem').filter({ hasText: queue });
     await row.getByRole('link', { name: 'Review and retry' }).click();
     await click(page, 'Retry all');
-    await confirm(page, 'Retry all');
+    await confirm(page, 'Retry');
     await sees(page, 'Retried 1 dead letter');
     await go(page, '#/overview');
   }
@@ -125,7 +125,7 @@ inBothModes('runs one delayed message now, and then all', async ({ api, open }) 
 
   for (const value of ['y', 'z']) await api.post('/v1/queues/p-later/messages?delay=1h', value);
   await click(page, 'Run all now');
-  await confirm(page, 'Run now');
+  await confirm(page, 'Run');
   await sees(page, 'Ended the delay of 2 messages.', '3 messages ready');
 });
 

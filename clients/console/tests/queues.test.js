@@ -90,9 +90,10 @@ inBothModes('finds dead letters, and retries one, some and all', async ({ api, o
   await seesNo(letters, 'dear dee');
   await sees(letters, 'dear eve', ids[4]);
   await click(page, 'Retry all');
-  await confirm(page, 'Retry all');
-  await sees(page, 'Retried 2 dead letters.');
-  assert.deepEqual(await queue.values(), ['dear ann', 'dear bob', 'dear cy', 'dear dee', 'dear eve']);
+  await sees(page.getByRole('dialog'), 'Retry 1 dead letter of q-dead?');
+  await confirm(page, 'Retry');
+  await sees(page, 'Retried 1 dead letter.');
+  assert.deepEqual(await queue.values(), ['dear ann', 'dear bob', 'dear cy', 'dear eve']);
 });
 
 withoutAuth('explains delays, a single active consumer and barriers', async ({ api, open }) => {
@@ -251,4 +252,73 @@ withoutAuth('shows the whole reason on the page of a dead letter, also after it 
   await confirm(page, 'Delete');
   await sees(answer(page), 'It has since left the dead-letter queue.');
   await sees(page.getByRole('table', { name: 'Events' }), traceback);
+});
+
+inBothModes("finds the largest group, and deletes that tenant's counted messages", async ({ api, open }) => {
+  const queue = queueAt(api, 'q-tenants');
+  const items = Array.from({ length: 63 }, (_, n) => ({ value: 'job', group: n < 60 ? 'noisy' : 'quiet' }));
+  await api.post('/v1/queues/q-tenants/messages?batch=true', { items });
+  await queue.receive();
+  const page = await open('#/queues/q-tenants');
+  await sees(page, 'Largest groups: noisy (60) and quiet (3).');
+  await page.getByRole('link', { name: 'noisy', exact: true }).click();
+  await sees(page, 'Recent events');
+
+  await click(page, 'Delete all');
+  await sees(page.getByRole('dialog'), 'Delete 59 messages of q-tenants?', 'group=noisy', '1 message in flight');
+  await queue.send('later', 'group=noisy');
+  await confirm(page, 'Delete');
+  await sees(page, 'Deleted 59 messages.');
+  assert.deepEqual((await queue.values('group=noisy')).sort(), ['job', 'later']);
+  assert.equal((await queue.values('group=quiet')).length, 3);
+});
+
+withoutAuth('counts a queue in several parts before it deletes', async ({ api, open }) => {
+  const items = Array.from({ length: 1000 }, () => ({ value: 'x', group: 'flood' }));
+  for (let batch = 0; batch < 11; batch++) await api.post('/v1/queues/q-flood/messages?batch=true', { items });
+  const page = await open('#/queues/q-flood');
+  await sees(page, 'Largest groups among the first 10,000 messages: flood (10,000).');
+  await click(page, 'Delete all');
+  await sees(page.getByRole('dialog'), 'Delete 11,000 messages of q-flood?');
+  await confirm(page, 'Delete');
+  await sees(page, 'Deleted 11,000 messages.');
+});
+
+withoutAuth('ends the backoffs, but not the delays', async ({ api, open }) => {
+  const queue = queueAt(api, 'q-backoff');
+  await queue.configure({ retry: { min: '1h', max: '1h' } });
+  await queue.send('reminder', 'delay=24h');
+  await queue.send('failing');
+  await queue.settle('nack', await queue.receive());
+  const page = await open('#/queues/q-backoff');
+  await sees(page, 'reminder');
+  await page.getByLabel('Waiting for').selectOption('its retry backoff');
+  await seesNo(page, 'reminder');
+
+  await click(page, 'Run all now');
+  await sees(page.getByRole('dialog'), 'Run 1 message of q-backoff?', 'waiting_for=retry');
+  await confirm(page, 'Run');
+  await sees(page, 'Ended the delay of 1 message.');
+  assert.deepEqual(await queue.values('state=delayed'), ['reminder']);
+});
+
+withoutAuth('finds a waiting, running and finished job by its deduplication ID or group', async ({ api, open }) => {
+  const queue = queueAt(api, 'q-orders');
+  const id = await queue.send('ship it', 'dedup_id=order-4711&group=shop');
+  await queue.send('another', 'dedup_id=order-4712&delay=1h');
+  const page = await open('#/queues/q-orders');
+  const messages = page.getByRole('region', { name: 'Messages' });
+  const events = page.getByRole('table', { name: 'Events' });
+  await page.getByLabel('Deduplication ID').fill('order-4711');
+  await sees(events, 'deduplication ID order-4711');
+  await sees(messages, 'ship it', 'ready');
+  await seesNo(messages, 'another');
+  const delivery = await queue.receive();
+  await sees(messages, 'in flight');
+  await queue.settle('ack', delivery);
+  await sees(events, 'acked');
+
+  await go(page, '#/queues/q-orders?group=shop');
+  await events.getByRole('link', { name: id }).first().click();
+  await sees(answer(page), 'This message was acknowledged');
 });

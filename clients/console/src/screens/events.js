@@ -3,10 +3,9 @@
 import { account, may } from '../api/account.js';
 import { ApiError } from '../api/http.js';
 import { defineScreen } from '../live/visit.js';
-import { href, setParams } from '../router.js';
+import { href } from '../router.js';
 import { empty } from '../ui/command.js';
-import { pager, searchBox, toolbar } from '../ui/controls.js';
-import { h } from '../ui/dom.js';
+import { menu, pager, searchBox, toolbar } from '../ui/controls.js';
 import { parseClockTime } from '../ui/format.js';
 import { PAGE_SIZE } from '../ui/listing.js';
 import { answer, heading, hint, objectLink, relativeTime } from '../ui/text.js';
@@ -80,7 +79,7 @@ const feed = defineScreen({
         familyMenu(route),
         object === null
           ? searchBox(route, 'prefix', 'Name starts with')
-          : searchBox(route, 'item', 'Message or instance ID'),
+          : searchBox(route, 'item', 'ID, group or deduplication ID'),
         searchBox(route, 'op', 'Event, such as broken'),
         searchBox(route, 'until', 'Until, such as 03:12'),
         (account.me?.closed || route.params.has('principal')) &&
@@ -123,18 +122,13 @@ function summary({ items: [latest], next_cursor: next }, { params }) {
 }
 
 /** @type {(route: Route) => View} */
-function familyMenu({ params }) {
-  const value = params.get('family') ?? '';
-  const families = new Set([
-    ...FAMILIES.filter((it) => it === 'sessions' || may('read', it)),
-    ...(value ? [value] : []),
-  ]);
-  /** @type {(event: { currentTarget: HTMLSelectElement }) => void} */
-  const onchange = ({ currentTarget }) => setParams({ family: currentTarget.value });
-  return h(
-    'select',
-    { 'aria-label': 'Resource type', value, onchange },
-    h('option', { value: '' }, 'All types'),
-    [...families].map((family) => h('option', { key: family, value: family }, family)),
+function familyMenu(route) {
+  const readable = FAMILIES.filter((it) => it === 'sessions' || may('read', it));
+  const families = new Set(['', ...readable, route.params.get('family') ?? '']);
+  return menu(
+    route,
+    'family',
+    'Resource type',
+    [...families].map((it) => [it, it || 'All types']),
   );
 }

@@ -45,6 +45,14 @@ export function searchBox(route, param, label) {
   });
 }
 
+/** A menu that sets a parameter. An empty value removes it. @type {(route: Route, param: string, label: string, choices: [value: string, label: string][]) => View} */
+export function menu(route, param, label, choices) {
+  /** @type {(event: { currentTarget: HTMLSelectElement }) => void} */
+  const onchange = ({ currentTarget }) => setParams({ [param]: currentTarget.value });
+  const options = choices.map(([value, text]) => h('option', { key: value, value }, text));
+  return h('select', { key: param, 'aria-label': label, value: route.params.get(param) ?? '', onchange }, options);
+}
+
 /**
  * Links that each set a parameter to one value. An empty value removes the parameter.
  * @type {(route: Route, param: string, label: string, choices: [value: string, label: string][], current?: string) => View}

@@ -100,7 +100,8 @@ function word(text) {
 /** @type {(event: PastEvent, reasonLimit: number) => View} */
 function details(event, reasonLimit) {
   const parts = [
-    event.item && name(event.item),
+    event.item &&
+      (event.origin ? h('a', { href: href(['queues', event.name ?? '', event.item]) }, event.item) : name(event.item)),
     // An instance's ID identifies it better than the ID of its session.
     event.family !== 'sessions' && (event.family !== 'services' || event.owner) && ownerLink(event),
     event.status && word(event.status),
@@ -109,6 +110,7 @@ function details(event, reasonLimit) {
     event.origin?.topic && ['from topic ', name(event.origin.topic), ` #${event.origin.seq}`],
     event.origin?.id && ['formerly ', name(event.origin.id), ' in ', name(event.origin.queue ?? '')],
     event.origin?.group && ['group ', name(event.origin.group)],
+    event.origin?.dedup_id && ['deduplication ID ', name(event.origin.dedup_id)],
     event.token && `${HAS_GENERATIONS.has(event.family) ? 'generation' : 'token'} ${event.token}`,
     typeof event.size === 'number' && bytes(event.size),
   ];

@@ -50,7 +50,7 @@ export function messageButtons(holder, message) {
   const mayWrite = may('write', 'queues', holder);
   return [
     mayRetry(holder, message) && actionButton('Retry', () => retry(holder, [message])),
-    mayWrite && message.state === 'delayed' && actionButton('Run now', () => expedite(holder, message.id)),
+    mayWrite && message.state === 'delayed' && actionButton('Run now', () => expedite(holder, message)),
     mayWrite && message.state === 'in_flight' && actionButton('Requeue', () => requeue(holder, message)),
     may('purge', 'queues', holder) && actionButton('Delete', () => remove(holder, [message]), { class: 'danger' }),
   ].filter(Boolean);
@@ -85,27 +85,9 @@ export async function retry(holder, letters) {
     label: 'Retry',
     requests: () => requests,
   });
-  return outcome && retried(outcome.responses);
-}
+  if (!outcome) return null;
 
-/** `queueName` is the original queue, or a dead-letter queue with the usual name. @type {(queueName: string, holder: string, total: number) => Promise<View>} */
-export async function retryAll(queueName, holder, total) {
-  const outcome = await confirmAction({
-    title: ['Retry all dead letters in ', name(holder), '?'],
-    detail: h(
-      'p',
-      null,
-      `It has ${plural(total, 'message')} now. Every dead letter returns to its original queue with a new ID, including those that a search hides and those of other queues that share this dead-letter queue.`,
-    ),
-    label: 'Retry all',
-    requests: () => [{ method: 'POST', path: path`v1/queues/${queueName}/redrive` }],
-  });
-  return outcome && retried(outcome.responses);
-}
-
-/** @type {(responses: unknown[]) => View} */
-function retried(responses) {
-  const results = /** @type {Schemas['QueueCount'][]} */ (responses);
+  const results = /** @type {Schemas['QueueCount'][]} */ (outcome.responses);
   const moved = results.reduce((sum, result) => sum + result.count, 0);
   const skipped = results.flatMap((result) => result.skipped ?? []);
   const reasons = series(skipped.map(({ id, reason }) => `${id} ${SKIP_REASONS.get(reason) ?? `(${reason})`}`));
@@ -117,13 +99,15 @@ function retried(responses) {
   );
 }
 
-/** Without an ID, all delayed messages run. @type {(holder: string, id?: string) => Promise<View>} */
-export async function expedite(holder, id) {
+/** @type {(holder: string, message: Message) => Promise<View>} */
+async function expedite(holder, message) {
+  const { id } = message;
   const outcome = await confirmAction({
-    title: id ? `Run the message ${id} now?` : ['Run all delayed messages of ', name(holder), ' now?'],
-    detail: id
-      ? 'Its delay or retry backoff ends, and so do those of the messages that it would overtake in its group.'
-      : 'All delays and retry backoffs end, also of messages that were sent for later or that a search hides. Each group keeps its order.',
+    title: `Run the message ${id} now?`,
+    detail: withPreviews(
+      [message],
+      'Its delay or retry backoff ends, and so do those of the messages that it would overtake in its group.',
+    ),
     label: 'Run now',
     requests: () => [{ method: 'POST', path: path`v1/queues/${holder}/expedite`, params: { id } }],
   });

@@ -23,7 +23,7 @@ const DEATHS = new Map([
 ]);
 
 /** The values of `waiting_for`, as they follow "Waiting for". */
-const WAITS = new Map([
+export const WAITS = new Map([
   ['receiver', 'a consumer'],
   ['group', 'an earlier message'],
   ['group_concurrency', "its group's limit"],
@@ -65,11 +65,13 @@ function stateCell(message) {
  * @param {string} holder The queue that the messages are in.
  * @param {Message[]} messages
  * @param {Context} context
- * @param {View} [moreButtons]
+ * @param {View[]} bulkButtons The buttons that act on all messages that match the filter.
  * @returns {View}
  */
-export function messageTable(label, holder, messages, context, moreButtons) {
+export function messageTable(label, holder, messages, context, bulkButtons) {
   const { selected } = context.local;
+  // They cannot select by ID, so they would reach beyond that filter.
+  const moreButtons = context.route.params.has('id') ? [] : bulkButtons;
   const [mayDelete, hasRetry] = [may('purge', 'queues', holder), messages.some((it) => mayRetry(holder, it))];
   const isSelectable = mayDelete || hasRetry;
   // Only what the user can see counts as selected.
@@ -85,7 +87,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
     return h('input', { type: 'checkbox', checked, 'aria-label': text, onchange });
   };
   /** @type {(text: string, action: typeof retry, isEnabled: boolean) => View} */
-  const bulkButton = (text, action, isEnabled) =>
+  const selectionButton = (text, action, isEnabled) =>
     actionButton(text, () => action(holder, chosen), { disabled: !isEnabled });
 
   const areDead = messages.every((it) => it.dead);
@@ -93,7 +95,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
   const groupOf = (/** @type {Message} */ it) => it.group ?? it.dead?.group;
   const itemOf = (/** @type {Message} */ it) => it.name ?? it.dead?.name;
   return [
-    (isSelectable || moreButtons) &&
+    (isSelectable || moreButtons.some(Boolean)) &&
       h(
         'div.selection.actions',
         null,
@@ -105,8 +107,8 @@ export function messageTable(label, holder, messages, context, moreButtons) {
             chosen.length > 0 ? `${count(chosen.length)} selected` : 'Select all shown',
           ),
         hasRetry &&
-          bulkButton('Retry selected', retry, chosen.length > 0 && chosen.every((it) => mayRetry(holder, it))),
-        mayDelete && bulkButton('Delete selected', remove, chosen.length > 0),
+          selectionButton('Retry selected', retry, chosen.length > 0 && chosen.every((it) => mayRetry(holder, it))),
+        mayDelete && selectionButton('Delete selected', remove, chosen.length > 0),
         moreButtons,
       ),
     table(label, messages, (it) => it.id, [

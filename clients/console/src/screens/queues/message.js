@@ -83,6 +83,7 @@ function messageFacts(message, holder, maxDeliveries) {
     ['Dead letter', dead && [messageLink(holder, message.id), ' in ', objectLink('queues', holder)]],
     ['Topic', message.topic && objectLink('topics', message.topic)],
     ['Deduplication ID', message.dedup_id && name(message.dedup_id, Infinity)],
+    ['Trace context', message.traceparent && name(message.traceparent)],
     ['Group', group && name(group, Infinity)],
     ['Item', item && name(item, Infinity)],
     ['Priority', priority],

@@ -1,11 +1,11 @@
-// Reads and draws what a queue is connected to: the consumers that hold its messages, and the subscriptions that feed it.
+// Reads and draws what a queue is connected to: the groups and consumers that hold its messages, and the subscriptions that feed it.
 
 import { path } from '../../api/http.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { count, elapsed, plural } from '../../ui/format.js';
 import { table } from '../../ui/table.js';
-import { age, hint, name, objectLink, ownerLink, section } from '../../ui/text.js';
+import { age, hint, name, objectLink, ownerLink, section, series } from '../../ui/text.js';
 import { messageLink } from './message-table.js';
 import { findMessages } from './reads.js';
 
@@ -30,6 +30,23 @@ export async function readDeliveries(reader, { queueName, queue }) {
 
   const page = await findMessages(reader, queueName, { state: 'in_flight', preview: 0, limit: MAX_EXAMINED });
   return page.items;
+}
+
+/** Counts the first part of a queue, if groups hold it up. @type {(reader: Reader, state: QueueState) => Promise<Schemas['QueueMessageCount'] | null>} */
+export async function countGroups(reader, { queueName, queue }) {
+  return queue?.blocked ? reader.get(path`v1/queues/${queueName}/count`) : null;
+}
+
+/** @type {(queueName: string, counted: Schemas['QueueMessageCount']) => View} */
+export function largestGroups(queueName, { groups, scanned, next_cursor: more }) {
+  const links = groups.map((it) => [
+    h('a', { href: href(['queues', queueName], { group: it.name }) }, name(it.name)),
+    ` (${count(it.count)})`,
+  ]);
+  return (
+    links.length > 0 &&
+    hint('Largest groups', more && ` among the first ${count(scanned)} messages`, ': ', series(links), '.')
+  );
 }
 
 /** Lists the consumers with the oldest deliveries. @type {(state: QueueState, deliveries: Message[]) => View} */

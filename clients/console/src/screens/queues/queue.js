@@ -7,19 +7,21 @@ import { href, hrefWith } from '../../router.js';
 import { activityCharts } from '../../ui/activity/charts.js';
 import { Recording } from '../../ui/activity/recording.js';
 import { empty } from '../../ui/command.js';
-import { pager, searchBox, tabs, toolbar } from '../../ui/controls.js';
+import { menu, pager, searchBox, tabs, toolbar } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
 import { bytes, clockTime, count, duration, perSecond, plural } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { actionButton } from '../../ui/result.js';
 import { age, answer, facts, heading, hint, name, objectLink, ownerLink, section, series } from '../../ui/text.js';
-import { expedite, retryAll, setPaused } from './actions.js';
+import { loadHistory, recentEvents } from '../../ui/timeline.js';
+import { setPaused } from './actions.js';
 import { FIGURES, readingOf } from './activity.js';
 import { backlogBar, backlogSize } from './backlog.js';
+import { bulkButton, selectorOf } from './bulk.js';
 import { deadSentence, diagnose } from './diagnosis.js';
 import { sendRequest } from './list.js';
-import { messageLink, messageTable } from './message-table.js';
-import { busyConsumers, readDeliveries, readSources, sourceSection } from './neighbors.js';
+import { WAITS, messageLink, messageTable } from './message-table.js';
+import { busyConsumers, countGroups, largestGroups, readDeliveries, readSources, sourceSection } from './neighbors.js';
 import { findMessages, hasReadableDeadLetters, isDeadLetterName, isMessageId, mayAffect, readQueue } from './reads.js';
 import { release } from './release.js';
 import { sendMessage } from './send.js';
@@ -59,18 +61,22 @@ export const queueScreen = defineScreen({
     const [id, shown, cursor] = ['id', 'state', 'cursor'].map((it) => params.get(it));
     const canMatch = !id || isMessageId(id);
 
-    const filter = { id, contains: params.get('contains'), group: params.get('group'), preview: PREVIEW_BYTES };
-    const page = { ...filter, state: shown, cursor, limit: PAGE_SIZE };
+    const selector = selectorOf(params);
+    const page = { ...selector, id, cursor, limit: PAGE_SIZE, preview: PREVIEW_BYTES };
     const letterPage =
-      shown === 'dead' ? page : !shown && !cursor && { ...filter, state: 'dead', limit: FIRST_DEAD_LETTERS };
-    const [messages, letters, deliveries] = await Promise.all([
+      shown === 'dead' ? page : showsDeadLetters(params) && { ...page, state: 'dead', limit: FIRST_DEAD_LETTERS };
+    // Only its events can tell what became of a job that has finished.
+    const job = { family: 'queues', name: queueName, item: selector.dedup_id ?? selector.group };
+    const [messages, letters, deliveries, groups, history] = await Promise.all([
       canMatch && state.queue && shown !== 'dead' ? findMessages(reader, queueName, page) : null,
       canMatch && letterPage && hasReadableDeadLetters(state) ? findMessages(reader, queueName, letterPage) : null,
       readDeliveries(reader, state),
+      countGroups(reader, state),
+      job.item ? loadHistory(reader, job) : null,
     ]);
 
     if (!reader.stale) local.recording.add(reading);
-    return { ...state, messages, letters, deliveries, sources };
+    return { ...state, messages, letters, deliveries, sources, groups, job, history };
   },
 
   dependsOn: (family, changed, _, state) => mayAffect(state, family, changed),
@@ -103,9 +109,11 @@ export const queueScreen = defineScreen({
       activityCharts(local.recording, FIGURES, context.redraw),
       busyConsumers(data, data.deliveries),
       sourceSection(data.sources),
+      data.groups && largestGroups(queueName, data.groups),
       filters(data, route),
-      (shown === 'dead' || (!shown && dead > 0 && !route.params.has('cursor'))) && deadSection(data, letters, context),
+      (shown === 'dead' || (dead > 0 && showsDeadLetters(route.params))) && deadSection(data, letters, context),
       shown !== 'dead' && messageSection(data, messages, context),
+      data.history && recentEvents(data.history, data.job),
       queue && settings(queue),
       queue && flowControl(queue),
     ];
@@ -183,23 +191,30 @@ function filters({ queueName, queue, deadName, dead, isDeadUnknown }, route) {
     h(
       'div.message-filters.toolbar',
       null,
-      searchBox(route, 'contains', 'Search text'),
+      searchBox(route, 'contains', 'Search text or trace ID'),
       searchBox(route, 'group', 'Group'),
+      searchBox(route, 'dedup_id', 'Deduplication ID'),
       searchBox(route, 'id', 'Message ID'),
+      menu(route, 'waiting_for', 'Waiting for', [['', 'Waiting for anything'], ...WAITS]),
     ),
     toolbar(tabs(route, 'state', 'State', [['', 'All'], ...choices])),
     id &&
       hint(
         isMessageId(id)
           ? ['See what happened to message ', messageLink(queueName, id), '.']
-          : 'A message ID looks like 812-0. To find an ID that a producer chose, search its text.',
+          : 'A message ID looks like 812-0. To find an ID that a producer chose, use the other fields.',
       ),
   ];
 }
 
 /** @type {(route: Route) => boolean} */
 function isSearch({ params }) {
-  return ['contains', 'group', 'id'].some((it) => params.has(it));
+  return ['contains', 'group', 'dedup_id', 'waiting_for', 'id'].some((it) => params.has(it));
+}
+
+/** Whether the first dead letters are shown above the other messages. @type {(params: URLSearchParams) => boolean} */
+function showsDeadLetters(params) {
+  return !['state', 'waiting_for', 'cursor'].some((it) => params.has(it));
 }
 
 /** @type {(page: Messages | null, noun: string) => View} */
@@ -225,11 +240,14 @@ function messageSection({ queueName, queue }, page, context) {
   const { route } = context;
   const items = page?.items ?? [];
   const mayWrite = may('write', 'queues', queueName);
-  const all =
-    isDeadLetterName(queueName) &&
-    mayWrite &&
-    actionButton('Retry all', () => retryAll(queueName, queueName, queue?.length ?? 0));
-  const runAll = Boolean(queue?.delayed) && mayWrite && actionButton('Run all now', () => expedite(queueName));
+  const selector = selectorOf(route.params);
+  const { state = 'delayed', waiting_for: wait = 'delay' } = selector;
+  const hasDelayed = Boolean(queue?.delayed) && state === 'delayed' && ['delay', 'retry'].includes(wait);
+  const bulk = [
+    mayWrite && isDeadLetterName(queueName) && bulkButton('redrive', queueName, selector),
+    mayWrite && hasDelayed && bulkButton('expedite', queueName, { ...selector, state }),
+    may('purge', 'queues', queueName) && bulkButton('purge', queueName, selector),
+  ];
   const isFiltered = isSearch(route) || route.params.has('state') || route.params.has('cursor');
   const nothing = mayWrite
     ? empty('There are no messages. Send one:', sendRequest(queueName))
@@ -237,7 +255,7 @@ function messageSection({ queueName, queue }, page, context) {
   return section(
     'Messages',
     items.length > 0
-      ? messageTable('Messages', queueName, items, context, all || runAll)
+      ? messageTable('Messages', queueName, items, context, bulk)
       : isFiltered
         ? noMatch(page, 'message')
         : nothing,
@@ -255,7 +273,11 @@ function deadSection(state, page, context) {
     return section('Dead letters', hint('You may not read ', name(deadName), ', which holds them.'));
   // With a dead-letter queue's name in the path, a redrive would move that queue's own messages.
   const mayRetryAll = !isDeadLetterName(queueName) && [queueName, deadName].every((it) => may('write', 'queues', it));
-  const all = mayRetryAll && actionButton('Retry all', () => retryAll(queueName, deadName, dead));
+  const selector = { ...selectorOf(route.params), state: 'dead' };
+  const bulk = [
+    mayRetryAll && bulkButton('redrive', queueName, selector),
+    [queueName, deadName].every((it) => may('purge', 'queues', it)) && bulkButton('purge', queueName, selector),
+  ];
   const more =
     page?.next_cursor &&
     hint(
@@ -268,7 +290,7 @@ function deadSection(state, page, context) {
   return section(
     'Dead letters',
     page?.items.length
-      ? messageTable('Dead letters', deadName, page.items, context, all)
+      ? messageTable('Dead letters', deadName, page.items, context, bulk)
       : noMatch(page, 'dead letter'),
     route.params.has('state') ? pages(route, page) : more,
   );
