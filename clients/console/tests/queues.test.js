@@ -188,12 +188,14 @@ withAuth('offers a team a command that works, and only the actions that it may p
   assert.deepEqual(await page.locator('main').getByRole('button').allInnerTexts(), ['Send message']);
 });
 
-withoutAuth('lists the busy consumers, and keeps the buttons of a wide table in view', async ({ api, open }) => {
+withoutAuth('lists the busy consumers, and shows every column of a wide table', async ({ api, open }) => {
   const queue = queueAt(api, 'q-wide');
   const worker = 'billing-worker.py@payments-6d5f8b7c9d-x2x7k/4711';
   for (const group of ['a', 'a', 'b']) await queue.send('job', `group=customer-7f3e9c1a-5b2d-4e8f-9a6c-${group}`);
   await queue.settle('nack', await queue.receive(), path`delay=0s&reason=${'connection refused '.repeat(9)}`);
   await queue.receive(path`max=2&owner=${worker}`);
+  await queue.send('large '.repeat(999), 'delay=1h');
+  await queue.send('next', 'group=customer-7f3e9c1a-5b2d-4e8f-9a6c-a');
 
   const page = await open('#/queues/q-wide', { width: 1360 });
   await sees(page.getByRole('table', { name: 'Busy consumers' }).locator('tbody'), worker, / 2$/);
@@ -201,6 +203,9 @@ withoutAuth('lists the busy consumers, and keeps the buttons of a wide table in 
   const table = await page.locator('.table', { has: page.getByRole('table', { name: 'Messages' }) }).boundingBox();
   const button = await page.getByRole('button', { name: 'Delete', exact: true }).first().boundingBox();
   assert.ok(button.x + button.width <= table.x + table.width);
+  const ageCell = await page.locator('[data-label=Age]').first().boundingBox();
+  const actionsCell = await page.locator('[data-label=Actions]').first().boundingBox();
+  assert.ok(ageCell.x + ageCell.width <= actionsCell.x + 1);
   await api.delete('/v1/queues/q-wide');
 });
 
