@@ -1,7 +1,15 @@
 // Signing in and out, and what a user with limited permissions sees.
 
 import assert from 'node:assert/strict';
-import { PLAIN_HOST, sees, seesNo, startProxy, withAuth } from './support/index.js';
+import { execFile } from 'node:child_process';
+import { generateKeyPairSync, sign } from 'node:crypto';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setDefaultCACertificates } from 'node:tls';
+import { promisify } from 'node:util';
+import { PLAIN_HOST, sees, seesNo, startCluster, startProxy, withAuth } from './support/index.js';
+import { click, confirm } from './support/page.js';
+import { temporaryDirectory } from './support/process.js';
 
 async function signIn(page, fields) {
   for (const [label, value] of Object.entries(fields)) await page.getByLabel(label, { exact: true }).fill(value);
@@ -110,4 +118,80 @@ withAuth("a team sees its own objects, and never receives another team's names",
   await page.goto(`${url}/#/locks/team-blue.lock`);
   await sees(page, 'You may not see this page');
   await seesNo(page, 'team-blue.process');
+});
+
+/** Starts a node of its own, with a user who has no password and a key that this user may write. */
+async function clusterWithUser(t, user, options) {
+  const cluster = await startCluster({ auth: true, size: 1, ...options });
+  t.after(() => cluster.stop());
+  const api = cluster.api();
+  await api.put('/v1/auth/roles/painter', { allow: ['read,write kv/color'] });
+  await api.put(`/v1/auth/users/${user}`, { roles: ['painter'] });
+  await api.put('/v1/kv/color', 'ochre');
+  return cluster;
+}
+
+/** Checks that the page of that key reads, follows changes and writes as the user. */
+async function assertWorksAs(page, cluster, user) {
+  await sees(page, `user:${user}`, 'ochre', 'Live');
+  await cluster.api().put('/v1/kv/color', 'sienna');
+  await sees(page, 'sienna');
+  await click(page, 'Delete');
+  await confirm(page, 'Delete');
+  await sees(page, new RegExp(`was deleted .* by user:${user}`));
+}
+
+withAuth('a client certificate signs in over TLS', async ({ t, open }) => {
+  const directory = temporaryDirectory();
+  t.after(() => directory.remove());
+  const file = (name) => join(directory.path, name);
+  for (const args of [['ca'], ['node', 'n1', '127.0.0.1'], ['client', 'ann']]) {
+    await promisify(execFile)(process.env.CORACLE_BIN, ['cert', ...args, '--dir', directory.path]);
+  }
+  setDefaultCACertificates([readFileSync(file('nodes-ca.pem'))]);
+  const flags = [
+    ['--tls-cert', file('n1.pem'), '--tls-key', file('n1.key')],
+    ['--tls-client-auth', 'optional', '--tls-client-ca', file('clients-ca.pem')],
+  ].flat();
+  const cluster = await clusterWithUser(t, 'ann', { flags, scheme: 'https' });
+  const options = { url: cluster.url, token: null, ignoreHTTPSErrors: true };
+
+  const anonymous = await open('#/keys/color', options);
+  await sees(anonymous, 'Sign in to Coracle');
+  await seesNo(anonymous, 'is not encrypted');
+
+  const clientCertificates = [{ origin: cluster.url, certPath: file('ann.pem'), keyPath: file('ann.key') }];
+  await assertWorksAs(await open('#/keys/color', { ...options, clientCertificates }), cluster, 'ann');
+});
+
+withAuth('a JWT signs in, unless it has expired', async ({ t, open }) => {
+  const directory = temporaryDirectory();
+  t.after(() => directory.remove());
+  const { publicKey, privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
+  const keys = join(directory.path, 'keys.json');
+  writeFileSync(keys, JSON.stringify({ keys: [publicKey.export({ format: 'jwk' })] }));
+  const flags = ['--jwt-issuer', 'test-issuer', '--jwt-audience', 'coracle', '--jwt-keys', keys];
+  const cluster = await clusterWithUser(t, 'deployer', { flags });
+  const jwt = (seconds) => {
+    const claims = {
+      iss: 'test-issuer',
+      aud: 'coracle',
+      sub: 'deployer',
+      exp: Math.floor(Date.now() / 1000) + seconds,
+    };
+    const signed = [{ alg: 'RS256' }, claims]
+      .map((it) => Buffer.from(JSON.stringify(it)).toString('base64url'))
+      .join('.');
+    return `${signed}.${sign('sha256', Buffer.from(signed), privateKey).toString('base64url')}`;
+  };
+
+  const page = await open('#/keys/color', { url: cluster.url, token: null });
+  await click(page, 'Use a token instead');
+  await signIn(page, { Token: jwt(-3600) });
+  await sees(page.getByRole('alert'), 'The token is unknown, expired or revoked.');
+  await signIn(page, { Token: jwt(3600) });
+  await assertWorksAs(page, cluster, 'deployer');
+
+  await click(page, 'Sign out');
+  await sees(page, 'Sign in to Coracle', 'It lasts until it expires.');
 });

@@ -56,8 +56,11 @@ export async function isReady(url) {
   }
 }
 
-/** Starts a cluster. With `auth`, authentication is enabled and `token` is an admin token. `flags` go to every node. */
-export async function startCluster({ auth = false, size = 3, flags = [] } = {}) {
+/**
+ * Starts a cluster. With `auth`, authentication is enabled and `token` is an admin token. `flags` go to every node,
+ * and `scheme` must be `https` if they enable TLS.
+ */
+export async function startCluster({ auth = false, size = 3, flags = [], scheme = 'http' } = {}) {
   const directory = temporaryDirectory();
   const token = auth ? `cor_${randomBytes(32).toString('hex')}` : undefined;
   const tokenFile = join(directory.path, 'admin.token');
@@ -76,7 +79,7 @@ export async function startCluster({ auth = false, size = 3, flags = [] } = {}) 
       consoleFlags(),
       flags,
     ];
-    return new ClusterNode(name, `http://127.0.0.1:${port}`, args.flat(), join(directory.path, `${name}.log`));
+    return new ClusterNode(name, `${scheme}://127.0.0.1:${port}`, args.flat(), join(directory.path, `${name}.log`));
   });
 
   const urls = nodes.map((node) => node.url);
@@ -104,7 +107,7 @@ export async function startCluster({ auth = false, size = 3, flags = [] } = {}) 
   } catch (error) {
     await cluster.stop();
     // Another process took a port between the check and the node's start.
-    if (error.message.includes('Address already in use')) return startCluster({ auth, size, flags });
+    if (error.message.includes('Address already in use')) return startCluster({ auth, size, flags, scheme });
     throw error;
   }
   return cluster;
