@@ -10,6 +10,20 @@ import { query } from './api/http.js';
  */
 /** @typedef {import('./api/http.js').Params} Params */
 
+/** The resource types that have a screen, with their labels. */
+export const SCREEN_LABELS = new Map([
+  ['locks', 'Locks'],
+  ['semaphores', 'Semaphores'],
+  ['elections', 'Elections'],
+  ['queues', 'Queues'],
+  ['schedules', 'Schedules'],
+  ['rates', 'Rate limits'],
+  ['services', 'Services'],
+  ['kv', 'Keys'],
+  ['topics', 'Topics'],
+  ['sessions', 'Sessions'],
+]);
+
 /** @type {(hash: string) => Route} */
 export function parseRoute(hash) {
   const [, where = '', search = ''] = /^#?\/?([^?]*)\??(.*)$/s.exec(hash) ?? [];
@@ -58,16 +72,5 @@ export function setParams(changes) {
  */
 export function objectHref(family, name) {
   if (family === 'kv') return href(['keys', name]);
-  const hasScreen = [
-    'locks',
-    'semaphores',
-    'elections',
-    'queues',
-    'schedules',
-    'rates',
-    'services',
-    'topics',
-    'sessions',
-  ].includes(family);
-  return hasScreen ? href([family, name]) : null;
+  return SCREEN_LABELS.has(family) ? href([family, name]) : null;
 }

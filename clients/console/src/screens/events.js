@@ -3,7 +3,7 @@
 import { account, may } from '../api/account.js';
 import { ApiError } from '../api/http.js';
 import { defineScreen } from '../live/visit.js';
-import { href } from '../router.js';
+import { SCREEN_LABELS, href } from '../router.js';
 import { empty } from '../ui/command.js';
 import { menu, pager, searchBox, toolbar } from '../ui/controls.js';
 import { parseClockTime } from '../ui/format.js';
@@ -14,23 +14,7 @@ import { eventTable, historyStart, loadHistory } from '../ui/timeline.js';
 /** @typedef {import('../router.js').Route} Route */
 /** @typedef {import('../ui/dom.js').View} View */
 
-const FAMILIES = [
-  'kv',
-  'locks',
-  'semaphores',
-  'elections',
-  'queues',
-  'schedules',
-  'rates',
-  'services',
-  'topics',
-  'sessions',
-  'barriers',
-  'latches',
-  'counters',
-  'groups',
-  'fences',
-];
+const FAMILIES = [...SCREEN_LABELS.keys(), 'barriers', 'latches', 'counters', 'groups', 'fences'];
 /** The resource types whose name is not the plural of their noun with an `s`. */
 const NOUNS = new Map([
   ['kv', 'key'],

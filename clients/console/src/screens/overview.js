@@ -1,7 +1,7 @@
 // The Overview screen: whether a node can be lost right now, and what needs attention.
 
 import { defineScreen } from '../live/visit.js';
-import { href } from '../router.js';
+import { SCREEN_LABELS, href } from '../router.js';
 import { h } from '../ui/dom.js';
 import { bytes, count, elapsed, plural } from '../ui/format.js';
 import { plot } from '../ui/plot.js';
@@ -24,20 +24,6 @@ import {
 /** @typedef {import('../api/http.js').Schemas['Summary']} Summary */
 /** @typedef {Summary['members'][number]} Member */
 /** @typedef {import('../ui/dom.js').View} View */
-
-/** The resource types that have a screen, with their labels. */
-const COUNTED = new Map([
-  ['locks', 'Locks'],
-  ['semaphores', 'Semaphores'],
-  ['elections', 'Elections'],
-  ['queues', 'Queues'],
-  ['schedules', 'Schedules'],
-  ['rates', 'Rate limits'],
-  ['services', 'Services'],
-  ['kv', 'Keys'],
-  ['topics', 'Topics'],
-  ['sessions', 'Sessions'],
-]);
 
 const overview = defineScreen({
   /** @type {(reader: import('../api/reader.js').Reader) => Promise<Summary>} */
@@ -222,7 +208,7 @@ function plots(samples) {
 function counts(summary) {
   if (summary.counts.length === 0) return hint('The node is still counting.');
   return facts(
-    [...COUNTED].map(([family, label]) => {
+    [...SCREEN_LABELS].map(([family, label]) => {
       const counted = summary.counts.find((it) => it.family === family);
       return [label, counted && h('a', { href: href([family === 'kv' ? 'keys' : family]) }, count(counted.total))];
     }),

@@ -8,8 +8,9 @@ import { empty } from '../ui/command.js';
 import { confirmAction } from '../ui/confirm.js';
 import { count, durationMs, elapsed, plural } from '../ui/format.js';
 import { listingHeading, listingView, loadListing, totalText } from '../ui/listing.js';
+import { actionButton } from '../ui/result.js';
 import { table } from '../ui/table.js';
-import { answer, button, facts, heading, meter, name, objectLink, relativeTime } from '../ui/text.js';
+import { answer, facts, heading, meter, name, objectLink, relativeTime } from '../ui/text.js';
 
 /** @typedef {import('../api/http.js').Schemas['RateLimit']} RateLimit */
 /** @typedef {import('../api/reader.js').Reader} Reader */
@@ -62,9 +63,9 @@ const detail = defineScreen({
 
   dependsOn: (family, changed, route) => family === 'rates' && (changed === null || changed === route.path[0]),
 
-  view(limit, { route, reload }) {
+  view(limit, { route }) {
     const [rateName] = route.path;
-    const actions = limit && may('purge', 'rates', rateName) && button('Reset', () => reset(rateName).then(reload));
+    const actions = limit && may('purge', 'rates', rateName) && actionButton('Reset', () => reset(rateName));
     const title = heading(rateName, { parents: [['Rate limits', href(['rates'])]], actions });
     if (!limit) return [title, answer('This rate limit is not in use, so its bucket is full.')];
     const left = tokens(limit);
@@ -103,12 +104,13 @@ function fullAgain({ full_at: fullAt }) {
   return elapsed(fullAt) < -1000 ? relativeTime(fullAt) : 'now';
 }
 
-/** @type {(rateName: string) => Promise<unknown>} */
-function reset(rateName) {
-  return confirmAction({
+/** @type {(rateName: string) => Promise<View>} */
+async function reset(rateName) {
+  await confirmAction({
     title: ['Reset the rate limit ', name(rateName), '?'],
     detail: 'Its bucket is full again at once, so clients can take another burst.',
     label: 'Reset',
     requests: () => [{ method: 'DELETE', path: path`v1/rates/${rateName}` }],
   });
+  return null;
 }

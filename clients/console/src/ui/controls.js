@@ -2,6 +2,7 @@
 
 import { hrefWith, setParams } from '../router.js';
 import { h } from './dom.js';
+import { VERBATIM } from './fields.js';
 import { name } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
@@ -31,18 +32,8 @@ export function searchBox(route, param, label) {
     }, TYPING_PAUSE_MS);
   };
   const value = route.params.get(param) ?? '';
-  return h('input', {
-    key: param,
-    name: param,
-    type: 'search',
-    value,
-    placeholder: label,
-    'aria-label': label,
-    autocapitalize: 'none',
-    autocomplete: 'off',
-    spellcheck: 'false',
-    oninput,
-  });
+  const labels = { placeholder: label, 'aria-label': label };
+  return h('input', { key: param, name: param, type: 'search', value, oninput, ...labels, ...VERBATIM });
 }
 
 /** A menu that sets a parameter. An empty value removes it. @type {(route: Route, param: string, label: string, choices: [value: string, label: string][]) => View} */

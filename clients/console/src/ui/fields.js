@@ -17,6 +17,9 @@ import { h } from './dom.js';
  * @property {(values: Values) => string | false} [error] Why the value cannot be sent.
  */
 
+/** The attributes of a field whose text must stay exactly as it is typed. */
+export const VERBATIM = { autocapitalize: 'none', autocomplete: 'off', autocorrect: 'off', spellcheck: 'false' };
+
 /** @type {(fields: Field[]) => Values} */
 export function initialValues(fields) {
   return Object.fromEntries(fields.map((it) => [it.name, it.initial ?? it.choices?.[0][0] ?? '']));

@@ -116,6 +116,11 @@ export function pairs(map) {
   );
 }
 
+/** A timestamp as the local time of day. @type {(time: string) => View} */
+export function timeOfDay(time) {
+  return h('time', { datetime: time, title: time }, clockTime(time));
+}
+
 /** The time since a timestamp, such as `12 min`. @type {(time: string) => View} */
 export function age(time) {
   return h('time', { datetime: time, title: clockTime(time) }, duration(elapsed(time)));

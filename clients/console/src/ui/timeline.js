@@ -5,7 +5,7 @@ import { h } from './dom.js';
 import { bytes, clockTime } from './format.js';
 import { scan } from './listing.js';
 import { table } from './table.js';
-import { badge, hint, name, objectLink, ownerLink, prose, section } from './text.js';
+import { badge, hint, name, objectLink, ownerLink, prose, section, timeOfDay } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
 /** @typedef {import('../api/http.js').Schemas['HistoryEvent']} PastEvent */
@@ -70,7 +70,7 @@ export function eventTable(events, showsObjects) {
   const key = (event) =>
     JSON.stringify([event.revision, event.family, objectName(event), event.op, event.item, event.session]);
   return table('Events', events, key, [
-    { label: 'Time', kind: 'tight', cell: ({ time }) => h('time', { datetime: time, title: time }, clockTime(time)) },
+    { label: 'Time', kind: 'tight', cell: ({ time }) => timeOfDay(time) },
     showsObjects && { label: 'Type', kind: 'tight', cell: (event) => event.family },
     showsObjects && { label: 'Object', cell: objectCell },
     { label: 'Event', kind: 'tight', cell: (event) => word(event.op) },

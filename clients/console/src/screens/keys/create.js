@@ -4,6 +4,7 @@ import { may } from '../../api/account.js';
 import { defineScreen } from '../../live/visit.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
+import { VERBATIM } from '../../ui/fields.js';
 import { perform } from '../../ui/result.js';
 import { answer, heading, notice } from '../../ui/text.js';
 import { folderHref, keyHref, toBytes } from './address.js';
@@ -48,19 +49,7 @@ export const createScreen = defineScreen({
       h(
         'form.editor',
         { onsubmit },
-        h(
-          'label.name',
-          null,
-          'Key',
-          h('input', {
-            value: name,
-            required: true,
-            autocapitalize: 'none',
-            autocomplete: 'off',
-            spellcheck: 'false',
-            oninput,
-          }),
-        ),
+        h('label.name', null, 'Key', h('input', { value: name, required: true, oninput, ...VERBATIM })),
         name !== '' && !isAllowed && notice('warn', 'You may not write a key with this name.'),
         name !== name.trim() && notice('warn', 'The name starts or ends with a space, which becomes part of the key.'),
         contentTypeField(local.draft, redraw),

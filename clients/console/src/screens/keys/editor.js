@@ -2,6 +2,7 @@
 
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
+import { VERBATIM } from '../../ui/fields.js';
 import { bytes } from '../../ui/format.js';
 import { hint, name, notice } from '../../ui/text.js';
 import { labelOf, toBytes, toText } from './address.js';
@@ -68,7 +69,6 @@ export function valueField(draft, key, redraw) {
     draft.text = currentTarget.value;
     redraw();
   };
-  const typing = { autocapitalize: 'none', autocomplete: 'off', autocorrect: 'off', spellcheck: 'false' };
   const rows = Math.min(Math.max(draft.original.split('\n', 25).length + 2, 10), 24);
   const kept = [
     draft.original.includes('\r') && 'line endings',
@@ -82,7 +82,7 @@ export function valueField(draft, key, redraw) {
       value: draft.text,
       rows,
       oninput,
-      ...typing,
+      ...VERBATIM,
     }),
     kept.length > 0 && hint(`Saving keeps the value's ${kept.join(' and ')}.`),
     draft.text !== '' && jsonWarning(draft, key),

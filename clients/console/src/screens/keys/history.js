@@ -2,9 +2,9 @@
 
 import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
-import { bytes, clockTime } from '../../ui/format.js';
+import { bytes } from '../../ui/format.js';
 import { table } from '../../ui/table.js';
-import { hint, name, relativeTime, section } from '../../ui/text.js';
+import { hint, name, relativeTime, section, timeOfDay } from '../../ui/text.js';
 import { historyStart, loadHistory } from '../../ui/timeline.js';
 import { keyHref, toText } from './address.js';
 import { sizeOf } from './entry.js';
@@ -72,11 +72,7 @@ export function historySection(key, { changes, next, limits }, route, shown) {
     changes.length > 0 &&
       table('Changes', changes, (it) => `${it.revision} ${it.op}`, [
         { label: 'Revision', kind: 'tight', cell: link },
-        {
-          label: 'Time',
-          kind: 'tight',
-          cell: ({ time }) => h('time', { datetime: time, title: time }, clockTime(time)),
-        },
+        { label: 'Time', kind: 'tight', cell: (it) => timeOfDay(it.time) },
         {
           label: 'Change',
           cell: (it) => (endedSession(it) ? 'deleted with its session' : it.op === 'delete' ? 'deleted' : 'written'),

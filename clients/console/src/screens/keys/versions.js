@@ -10,10 +10,10 @@ import { href, hrefWith } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
-import { clockTime, count, plural } from '../../ui/format.js';
+import { count, plural } from '../../ui/format.js';
 import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
-import { answer, heading, hint, name, notice, relativeTime, section } from '../../ui/text.js';
+import { answer, heading, hint, name, notice, relativeTime, section, timeOfDay } from '../../ui/text.js';
 import { folderHref, fromWire, keyHref, keyOf, labelOf, parseRevision, prefixOf, toText } from './address.js';
 import { mayAffect } from './entry.js';
 import { comparisonView, confirmRollback, hasRollback, loadChange, loadRollback } from './rollback.js';
@@ -146,11 +146,7 @@ function versionTable(versions, { scope, revision: selected }, route) {
   };
   return table('Versions', versions, (it) => `${it.revision} ${it.key ?? it.key_base64}`, [
     { label: 'Revision', kind: 'tight', cell: link },
-    {
-      label: 'Time',
-      kind: 'tight',
-      cell: ({ time }) => (time ? h('time', { datetime: time, title: time }, clockTime(time)) : 'before versioning'),
-    },
+    { label: 'Time', kind: 'tight', cell: ({ time }) => (time ? timeOfDay(time) : 'before versioning') },
     !scope.key && {
       label: 'Key',
       cell: (it) => h('a', { href: keyHref(keyOfVersion(it), { versions: true }) }, name(labelOf(keyOfVersion(it)))),
