@@ -16,7 +16,7 @@ const RETRY_MS = 2000;
 const root = document.getElementById('app') ?? document.body;
 /** @type {Visit | null} */
 let visit = null;
-/** What is shown while nobody is signed in. @type {(() => import('./ui/dom.js').View) | null} */
+/** What is shown while nobody is signed in. @type {(() => View) | null} */
 let entrance = null;
 /** Unsaved work that an expired sign-in interrupted. @type {{ visit: Visit, principal: string } | null} */
 let interrupted = null;
@@ -102,7 +102,7 @@ async function navigate() {
   if (location.hash === hash) show(screen, route);
 }
 
-/** @type {(screen: import('./live/visit.js').AnyScreen, route: import('./router.js').Route) => void} */
+/** @type {(screen: import('./live/visit.js').AnyScreen, route: Route) => void} */
 function show(screen, route) {
   if (!account.me) return;
   if (interrupted?.principal === account.me.principal) {
@@ -189,7 +189,7 @@ addEventListener('pagehide', () => follow(null));
 addEventListener('pageshow', reconnect);
 addEventListener('performed', (event) => {
   if (!visit) return;
-  visit.result = /** @type {CustomEvent<import('./ui/dom.js').View>} */ (event).detail;
+  visit.result = /** @type {CustomEvent<View>} */ (event).detail;
   // Later pages are read at the revision of the first, so they would still show what is now gone.
   if (visit.result && visit.route.params.has('cursor')) setParams({});
   else void visit.load();

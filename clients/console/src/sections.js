@@ -7,7 +7,6 @@ import { defineScreen } from './live/visit.js';
 import { shorten } from './ui/format.js';
 import { answer, button, heading } from './ui/text.js';
 
-/** @typedef {import('./router.js').Route} Route */
 /** @typedef {import('./live/visit.js').AnyScreen} AnyScreen */
 /**
  * @typedef {object} Section

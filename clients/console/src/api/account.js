@@ -5,8 +5,6 @@
 
 import { ApiError, ROOT, isPassword, readJson, send } from './http.js';
 
-/** @typedef {import('./http.js').Schemas} Schemas */
-
 const TIMEOUT_MS = 15_000;
 /** A login that takes longer is probably waiting for a leader. */
 const LOGIN_TIMEOUT_MS = 5000;

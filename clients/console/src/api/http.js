@@ -2,7 +2,6 @@
 
 import { observeClock } from './clock.js';
 
-/** @typedef {import('#api').components['schemas']} Schemas */
 /**
  * Query parameters. `undefined`, `null` and `false` are left out, an array repeats its parameter, and bytes are sent exactly.
  * @typedef {Record<string, string | number | boolean | string[] | Uint8Array | null | undefined>} Params

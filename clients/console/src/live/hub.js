@@ -5,7 +5,6 @@
 
 import { ApiError, parseJson, send } from '../api/http.js';
 
-/** @typedef {import('../api/http.js').Schemas} Schemas */
 /**
  * A frame from the server, or one of two that the hub adds: `offline` when the connection failed, and `rejected` when
  * the subscriber's token was not accepted.

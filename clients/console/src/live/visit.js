@@ -3,9 +3,7 @@
 import { ApiError } from '../api/http.js';
 import { Reader } from '../api/reader.js';
 
-/** @typedef {import('../router.js').Route} Route */
 /** @typedef {import('./hub.js').Frame} Frame */
-/** @typedef {import('../ui/dom.js').View} View */
 /**
  * Whether the data still holds: `loading` if newer data is on its way, and `unknown` if the page cannot follow changes.
  * @typedef {'current' | 'loading' | 'unknown'} Freshness

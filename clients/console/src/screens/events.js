@@ -11,9 +11,6 @@ import { PAGE_SIZE } from '../ui/listing.js';
 import { answer, heading, hint, objectLink, relativeTime } from '../ui/text.js';
 import { eventTable, historyStart, loadHistory } from '../ui/timeline.js';
 
-/** @typedef {import('../router.js').Route} Route */
-/** @typedef {import('../ui/dom.js').View} View */
-
 const FAMILIES = [...SCREEN_LABELS.keys(), 'barriers', 'latches', 'counters', 'groups', 'fences'];
 /** The resource types whose name is not the plural of their noun with an `s`. */
 const NOUNS = new Map([
@@ -29,7 +26,7 @@ const REJECTIONS = new Map([
 ]);
 
 const feed = defineScreen({
-  /** @type {(reader: import('../api/reader.js').Reader, route: Route) => Promise<import('../ui/timeline.js').History & { rejection?: ApiError }>} */
+  /** @type {(reader: Reader, route: Route) => Promise<import('../ui/timeline.js').History & { rejection?: ApiError }>} */
   async load(reader, { params }) {
     try {
       const filter = Object.fromEntries(FILTERS.map((it) => [it, params.get(it)]));

@@ -6,7 +6,7 @@ import { binaryKeyScreen, keyScreen } from './keys/key.js';
 import { versionScreen } from './keys/version.js';
 import { versionsScreen } from './keys/versions.js';
 
-/** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
+/** @type {(route: Route) => import('../live/visit.js').AnyScreen} */
 export function screenFor({ path, params }) {
   if (params.has('versions')) return versionsScreen;
   if (path.length === 0) return params.has('new') ? createScreen : browseScreen;

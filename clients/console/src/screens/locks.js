@@ -8,8 +8,6 @@ import { facts, hint, notice, relativeTime } from '../ui/text.js';
 import { breakLock } from './claims/break-lock.js';
 import { claimScreens } from './claims/kind.js';
 
-/** @typedef {import('../ui/dom.js').View} View */
-
 export const screenFor = claimScreens({
   family: 'locks',
   title: 'Locks',

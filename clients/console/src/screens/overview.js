@@ -21,12 +21,11 @@ import {
   series,
 } from '../ui/text.js';
 
-/** @typedef {import('../api/http.js').Schemas['Summary']} Summary */
+/** @typedef {Schemas['Summary']} Summary */
 /** @typedef {Summary['members'][number]} Member */
-/** @typedef {import('../ui/dom.js').View} View */
 
 const overview = defineScreen({
-  /** @type {(reader: import('../api/reader.js').Reader) => Promise<Summary>} */
+  /** @type {(reader: Reader) => Promise<Summary>} */
   load: (reader) => reader.get('v1/summary'),
   stream: { path: 'v1/summary?watch=true', data: (frame) => frame.summary },
 

@@ -12,10 +12,7 @@ import { actionButton } from '../ui/result.js';
 import { table } from '../ui/table.js';
 import { answer, facts, heading, meter, name, objectLink, relativeTime } from '../ui/text.js';
 
-/** @typedef {import('../api/http.js').Schemas['RateLimit']} RateLimit */
-/** @typedef {import('../api/reader.js').Reader} Reader */
-/** @typedef {import('../router.js').Route} Route */
-/** @typedef {import('../ui/dom.js').View} View */
+/** @typedef {Schemas['RateLimit']} RateLimit */
 
 const list = defineScreen({
   /** @type {(reader: Reader, route: Route) => Promise<import('../ui/listing.js').Listing<RateLimit>>} */

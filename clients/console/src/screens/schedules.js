@@ -3,7 +3,7 @@
 import { listScreen } from './schedules/list.js';
 import { scheduleScreen } from './schedules/schedule.js';
 
-/** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
+/** @type {(route: Route) => import('../live/visit.js').AnyScreen} */
 export function screenFor(route) {
   return route.path.length === 0 ? listScreen : scheduleScreen;
 }

@@ -7,7 +7,6 @@ import { claimScreens } from './claims/kind.js';
 import { permitsText } from './claims/sentence.js';
 import { permitsOf } from './claims/state.js';
 
-/** @typedef {import('../ui/dom.js').View} View */
 /** @typedef {import('./claims/state.js').Claims} Claims */
 
 export const screenFor = claimScreens({

@@ -8,13 +8,11 @@ import { table } from '../ui/table.js';
 import { badge, meter, objectLink } from '../ui/text.js';
 import { instanceScreen, registration, serviceScreen } from './services/service.js';
 
-/** @typedef {import('../api/http.js').Schemas['Service']} Service */
+/** @typedef {Schemas['Service']} Service */
 /** @typedef {import('../ui/listing.js').Listing<Service>} Listing */
-/** @typedef {import('../ui/dom.js').View} View */
-/** @typedef {import('../router.js').Route} Route */
 
 const list = defineScreen({
-  /** @type {(reader: import('../api/reader.js').Reader, route: Route) => Promise<Listing>} */
+  /** @type {(reader: Reader, route: Route) => Promise<Listing>} */
   load: (reader, route) => loadListing(reader, route, 'services'),
 
   dependsOn: (family) => family === 'services',

@@ -32,14 +32,12 @@ import { keyOf } from './claims/state.js';
 import { affectsGraph, emptyGraph, followWaits } from './claims/wait-graph.js';
 import { attachmentTables, lossSentence, readHeldObjects } from './sessions/attachments.js';
 
-/** @typedef {import('../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['SessionBrief']} Brief */
-/** @typedef {import('../ui/dom.js').View} View */
 
 const NAME_ORDER = new Intl.Collator('en-US', { numeric: true });
 
 const list = defineScreen({
-  /** @type {(reader: import('../api/reader.js').Reader, route: import('../router.js').Route) => Promise<import('../ui/listing.js').Listing<Brief>>} */
+  /** @type {(reader: Reader, route: Route) => Promise<import('../ui/listing.js').Listing<Brief>>} */
   load: (reader, route) => loadListing(reader, route, 'sessions', { brief: true }),
 
   dependsOn: (family) => family === 'sessions',
@@ -110,7 +108,7 @@ const detail = defineScreen({
   },
 });
 
-/** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
+/** @type {(route: Route) => import('../live/visit.js').AnyScreen} */
 export function screenFor(route) {
   return route.path.length === 0 ? list : detail;
 }

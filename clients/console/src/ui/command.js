@@ -5,8 +5,6 @@ import { curl } from '../api/curl.js';
 import { h } from './dom.js';
 import { shorten } from './format.js';
 
-/** @typedef {import('./dom.js').View} View */
-
 /** A longer command is shortened on the screen, but copied in full. */
 const SHOWN_LENGTH = 4000;
 

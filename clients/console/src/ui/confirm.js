@@ -7,7 +7,6 @@ import { h, render } from './dom.js';
 import { fieldView, initialValues, shownFields } from './fields.js';
 import { notice } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
 /** @typedef {import('../api/http.js').Request} Request */
 /**
  * @typedef {object} Action

@@ -5,9 +5,6 @@ import { h } from './dom.js';
 import { VERBATIM } from './fields.js';
 import { name } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
-/** @typedef {import('../router.js').Route} Route */
-
 const TYPING_PAUSE_MS = 200;
 
 /** @type {ReturnType<typeof setTimeout> | undefined} */

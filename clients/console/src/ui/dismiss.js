@@ -7,7 +7,6 @@ import { plural } from './format.js';
 import { actionButton } from './result.js';
 import { name, notice } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
 /** @typedef {import('./problems.js').Problem} Problem */
 
 /** Returns nothing if the problem cannot be dismissed, or not by this user. @type {(problem: Problem) => View} */

@@ -30,7 +30,7 @@ export function shownFields(fields, values) {
   return fields.filter((it) => it.isShown?.(values) ?? true);
 }
 
-/** @type {(field: Field, state: { value: string, isLocked: boolean, hasFocus: boolean }, onchange: (value: string) => void) => import('./dom.js').View} */
+/** @type {(field: Field, state: { value: string, isLocked: boolean, hasFocus: boolean }, onchange: (value: string) => void) => View} */
 export function fieldView(field, { value, isLocked, hasFocus }, onchange) {
   const { name, label, rows, choices, example, isOptional } = field;
   /** @type {(event: { currentTarget: HTMLInputElement }) => void} */

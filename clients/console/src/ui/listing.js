@@ -6,9 +6,6 @@ import { count } from './format.js';
 import { NO_PROBLEMS, loadProblems, problemPanel } from './problems.js';
 import { answer, heading, hint, objectLink, series } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
-/** @typedef {import('../router.js').Route} Route */
-/** @typedef {import('../api/reader.js').Reader} Reader */
 /** @typedef {import('../api/http.js').Params} Params */
 /**
  * @template Item

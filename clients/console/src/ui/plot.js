@@ -9,7 +9,7 @@ const [WIDTH, HEIGHT] = [360, 48];
  * @param {string} label
  * @param {{ time: string, value: number }[]} points At least two, oldest first.
  * @param {(value: number) => string} format
- * @returns {import('./dom.js').View}
+ * @returns {View}
  */
 export function plot(label, points, format) {
   const times = points.map(({ time }) => Date.parse(time));

@@ -6,9 +6,8 @@ import { h } from './dom.js';
 import { plural } from './format.js';
 import { age, badge, hint, name, objectLink } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
-/** @typedef {import('../api/http.js').Schemas['AttentionItem']} Problem */
-/** @typedef {Pick<import('../api/http.js').Schemas['AttentionList'], 'items' | 'total' | 'complete'>} Problems */
+/** @typedef {Schemas['AttentionItem']} Problem */
+/** @typedef {Pick<Schemas['AttentionList'], 'items' | 'total' | 'complete'>} Problems */
 
 /** @type {Problems} */
 export const NO_PROBLEMS = { items: [], total: 0, complete: true };
@@ -16,7 +15,7 @@ export const NO_PROBLEMS = { items: [], total: 0, complete: true };
 const SHOWN = 3;
 
 /**
- * @param {import('../api/reader.js').Reader} reader
+ * @param {Reader} reader
  * @param {{ family: string, name?: string, prefix?: string | null }} objects One name, or a prefix.
  * @returns {Promise<Problems>}
  */

@@ -4,8 +4,6 @@ import { ApiError } from '../api/http.js';
 import { h } from './dom.js';
 import { notice } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
-
 /** An action may read before its dialog opens, and a second click must not open another. */
 let isRunning = false;
 

@@ -8,7 +8,6 @@ import { h } from './dom.js';
 import { duration } from './format.js';
 import { badge, button, name, notice } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
 /** @typedef {import('../live/visit.js').Visit} Visit */
 /**
  * @typedef {object} Connection

@@ -5,8 +5,6 @@ import { ApiError, ROOT } from '../api/http.js';
 import { h } from './dom.js';
 import { notice } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
-
 /**
  * Returns a function that draws the form.
  * @param {string} message Why the user has to sign in again, if they were signed in.

@@ -2,7 +2,6 @@
 
 import { h } from './dom.js';
 
-/** @typedef {import('./dom.js').View} View */
 /**
  * @template Row
  * @typedef {object} Column

@@ -4,7 +4,6 @@ import { objectHref } from '../router.js';
 import { h, reveal } from './dom.js';
 import { clockTime, duration, elapsed, shorten } from './format.js';
 
-/** @typedef {import('./dom.js').View} View */
 /** @typedef {'ok' | 'warn' | 'bad' | 'idle'} Tone */
 
 /** Control characters, zero-width spaces and byte-order marks, which would make different names look the same. */

@@ -7,8 +7,7 @@ import { scan } from './listing.js';
 import { table } from './table.js';
 import { badge, hint, name, objectLink, ownerLink, prose, section, timeOfDay } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
-/** @typedef {import('../api/http.js').Schemas['HistoryEvent']} PastEvent */
+/** @typedef {Schemas['HistoryEvent']} PastEvent */
 /** @typedef {import('./listing.js').Page<PastEvent> & { since?: string | null }} History */
 
 const RECENT_EVENTS = 10;
@@ -32,7 +31,7 @@ const TROUBLE = new Set([
 ]);
 
 /**
- * @param {import('../api/reader.js').Reader} reader
+ * @param {Reader} reader
  * @param {import('../api/http.js').Params} filter The parameters of `/v1/history`, such as `family` and `name`.
  * @param {number} [limit]
  * @returns {Promise<History>}

@@ -4,7 +4,6 @@ import { h } from './dom.js';
 import { bytes } from './format.js';
 import { hint, name } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
 /** @typedef {{ value_base64?: string | null, content_type?: string | null, truncated?: boolean | null }} Stored */
 
 /** Laying out much more text than this makes a browser unresponsive. */

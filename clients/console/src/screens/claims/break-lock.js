@@ -6,7 +6,6 @@ import { h } from '../../ui/dom.js';
 import { age, name, notice, series } from '../../ui/text.js';
 import { isShared } from './state.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./state.js').Claim} Claim */
 
 /** The server's limit is in bytes, and the dialog shows its rejection of a longer reason. */
@@ -78,7 +77,7 @@ export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }
       maxToken === false ? ['the hold of ', names([oldest]), ' had already ended'] : 'the holders had changed';
     return notice('warn', 'Nothing was broken, because ', change, '.');
   }
-  const { broken, more } = /** @type {import('../../api/http.js').Schemas['Broken']} */ (outcome.responses[0]);
+  const { broken, more } = /** @type {Schemas['Broken']} */ (outcome.responses[0]);
   // The claims that were shown may have been named after their sessions.
   const named = broken.map((claim) => holders.find((it) => it.session === claim.session) ?? claim);
   return notice('ok', 'You took the lock from ', more ? 'all its holders' : names(named), '.');

@@ -7,8 +7,6 @@ import { age, badge, hint, name, notice, objectLink, relativeTime, section, seri
 import { NOUNS, blockersOf, isClaimFamily, keyOf } from './state.js';
 import { LIMITS, waitsOf } from './wait-graph.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /**
  * A session in the chain, with the claim through which it was reached.
  * @typedef {Partial<import('./state.js').Claim> & { session: string, isLeader?: boolean }} Party

@@ -5,7 +5,6 @@ import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { hint, name, notice } from '../../ui/text.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {{ family: string, name: string }} Named */
 
 const GUIDE = 'docs/migration/etcd-compatibility#migrating-locks-and-elections';
@@ -18,12 +17,12 @@ const COMMANDS = new Map([
 
 /**
  * Returns whether an etcd client holds or waits for the name, or `null` if the user may not read its keys.
- * @type {(reader: import('../../api/reader.js').Reader, object: Named) => Promise<boolean | null>}
+ * @type {(reader: Reader, object: Named) => Promise<boolean | null>}
  */
 export async function isClaimedThroughEtcd(reader, object) {
   const prefix = `${object.name}/`;
   if (!COMMANDS.has(object.family) || !may('read', 'kv', prefix)) return null;
-  /** @type {import('../../api/http.js').Schemas['KvList'] | null} */
+  /** @type {Schemas['KvList'] | null} */
   const page = await reader.findVisible('v1/kv', { prefix, limit: EXAMINED, keys_only: true });
   return page && page.items.some(({ key, session }) => session && /^[0-9a-f]+$/.test(key?.slice(prefix.length) ?? ''));
 }

@@ -3,7 +3,6 @@
 import { listScreen } from './list.js';
 import { objectScreen } from './object.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./state.js').Claims} Claims */
 /**
  * What differs between locks, semaphores and elections.
@@ -20,7 +19,7 @@ import { objectScreen } from './object.js';
  * @property {(claims: Claims) => View} [actions] The buttons that the user may use.
  */
 
-/** @type {(kind: Kind) => (route: import('../../router.js').Route) => import('../../live/visit.js').AnyScreen} */
+/** @type {(kind: Kind) => (route: Route) => import('../../live/visit.js').AnyScreen} */
 export function claimScreens(kind) {
   const [list, object] = [listScreen(kind), objectScreen(kind)];
   return (route) => (route.path.length === 0 ? list : object);

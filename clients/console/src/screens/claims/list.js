@@ -12,7 +12,6 @@ import { nameClaims } from './names.js';
 import { holderNames, sentence, stateBadge } from './sentence.js';
 import { NOUNS, claimsOf } from './state.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./state.js').Claims} Claims */
 /** @typedef {import('./kind.js').Kind} Kind */
 /** @typedef {import('../../ui/listing.js').Listing<import('./state.js').Contested>} Listing */

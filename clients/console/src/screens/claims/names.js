@@ -13,7 +13,7 @@ const cache = { me: account.me, names: /** @type {Map<string, string>} */ (new M
 
 /**
  * Sets the `owner` of claims that lack one, starting with each object's first holder and next waiter.
- * @type {(reader: import('../../api/reader.js').Reader, objects: (Claims | null)[]) => Promise<void>}
+ * @type {(reader: Reader, objects: (Claims | null)[]) => Promise<void>}
  */
 export async function nameClaims(reader, objects) {
   if (cache.me !== account.me || cache.names.size > CACHED_NAMES)
@@ -26,7 +26,7 @@ export async function nameClaims(reader, objects) {
   const unknown = [...new Set(unnamed.map((it) => it.session))].filter((id) => !names.has(id));
   await Promise.all(
     unknown.slice(0, LOOKUPS_PER_LOAD).map(async (id) => {
-      /** @type {{ items: import('../../api/http.js').Schemas['SessionBrief'][] } | null} */
+      /** @type {{ items: Schemas['SessionBrief'][] } | null} */
       const page = await reader.findVisible('v1/sessions', { prefix: id, brief: true });
       names.set(id, page?.items[0]?.name ?? '');
     }),

@@ -17,7 +17,6 @@ import { sentence } from './sentence.js';
 import { keyOf, readClaims } from './state.js';
 import { affectsGraph, emptyGraph, followWaits, waitsOf } from './wait-graph.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./state.js').Claim} Claim */
 /** @typedef {import('./state.js').Claims} Claims */
 /** @typedef {import('./kind.js').Kind} Kind */

@@ -3,7 +3,6 @@
 import { count } from '../../ui/format.js';
 import { button, hint } from '../../ui/text.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** How many rows of each table the user has asked for. @typedef {{ rowLimits: Record<string, number> }} RowLimits */
 
 const STEP = 100;

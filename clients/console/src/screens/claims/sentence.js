@@ -4,7 +4,6 @@ import { count, plural } from '../../ui/format.js';
 import { age, badge, ownerLink, relativeTime, series } from '../../ui/text.js';
 import { isShared, permitsOf } from './state.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./state.js').Claims} Claims */
 
 /** Names the first holders. @type {(claims: Claims, limit?: number) => View} */

@@ -2,7 +2,6 @@
 
 import { path } from '../../api/http.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {'locks' | 'semaphores' | 'elections'} Family */
 /** @typedef {Schemas['Lock'] | Schemas['Semaphore'] | Schemas['Election']} Contested */
 /**
@@ -59,7 +58,7 @@ export function claimsOf(object) {
 
 /**
  * Returns `null` if the object does not exist or, with `findVisible`, if the user may not read it.
- * @param {import('../../api/reader.js').Reader} reader
+ * @param {Reader} reader
  * @param {'find' | 'findVisible'} method
  * @param {{ family: string, name: string }} object
  * @returns {Promise<Claims | null>}

@@ -3,7 +3,6 @@
 import { path } from '../../api/http.js';
 import { blockersOf, isClaimFamily, keyOf, readClaims } from './state.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('./state.js').Claims} Claims */
 /**
  * What was read. An entry is `null` if it is gone or the user may not read it, and absent if it is beyond the limits.
@@ -35,7 +34,7 @@ export function waitsOf({ sessions, start }, session) {
 
 /**
  * Adds what the given sessions wait for to the graph, level by level, so that the nearest blockers are read first.
- * @type {(reader: import('../../api/reader.js').Reader, graph: WaitGraph, roots: string[]) => Promise<WaitGraph>}
+ * @type {(reader: Reader, graph: WaitGraph, roots: string[]) => Promise<WaitGraph>}
  */
 export async function followWaits(reader, graph, roots) {
   let budget = LIMITS.requests;

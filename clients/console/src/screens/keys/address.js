@@ -7,9 +7,6 @@ import { href } from '../../router.js';
 import { heading } from '../../ui/text.js';
 import { decodeBase64 } from '../../ui/value.js';
 
-/** @typedef {import('../../router.js').Route} Route */
-/** @typedef {import('../../ui/dom.js').View} View */
-
 export const SLASH = 0x2f;
 const SHOWN_PARENTS = 8;
 const UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });

@@ -12,9 +12,6 @@ import { table } from '../../ui/table.js';
 import { answer, button, heading, hint, name, objectLink, relativeTime, series } from '../../ui/text.js';
 import { SLASH, folderHref, fromWire, keyHeading, keyHref, labelOf, prefixOf, toBytes, toText } from './address.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../router.js').Route} Route */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {{ isFolder?: boolean, key: Uint8Array, address: string, label?: string, entry?: Schemas['Entry'] }} Row */
 /**
  * @typedef {object} Folder
@@ -29,7 +26,7 @@ import { SLASH, folderHref, fromWire, keyHeading, keyHref, labelOf, prefixOf, to
 const LIVE_SEARCH_KEYS = 2000;
 
 export const browseScreen = defineScreen({
-  /** @type {(reader: import('../../api/reader.js').Reader, route: Route) => Promise<Folder>} */
+  /** @type {(reader: Reader, route: Route) => Promise<Folder>} */
   async load(reader, route) {
     const { params } = route;
     const [prefix, isRange] = [startingPrefix(route), params.has('start') || params.has('end')];

@@ -5,7 +5,7 @@ import { hint, name, notice } from '../../ui/text.js';
 import { labelOf } from './address.js';
 import { CONFLICTS } from './editor.js';
 
-/** @type {(key: Uint8Array, entry: import('./entry.js').Entry) => Promise<import('../../ui/dom.js').View>} */
+/** @type {(key: Uint8Array, entry: import('./entry.js').Entry) => Promise<View>} */
 export async function deleteKey(key, { mod_revision: revision }) {
   const outcome = await confirmAction({
     title: ['Delete the key ', name(labelOf(key)), '?'],

@@ -6,7 +6,6 @@ import { hint, name } from '../../ui/text.js';
 import { diffLines, endingOf, splitLines } from './diff.js';
 import { sizeOf, textOf } from './entry.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./entry.js').Entry} Entry */
 /** An edit with its line numbers, and the line that it replaces or is replaced by. @typedef {import('./diff.js').Edit & { from?: number, to?: number, partner?: string }} Row */
 

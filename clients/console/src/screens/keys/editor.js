@@ -10,7 +10,6 @@ import { textDiff } from './diff-view.js';
 import { sizeOf, textOf } from './entry.js';
 import { fromField, toField } from './line-endings.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./entry.js').Entry} Entry */
 /**
  * @typedef {object} Draft

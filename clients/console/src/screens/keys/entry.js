@@ -6,9 +6,7 @@ import { button, facts, name, objectLink, relativeTime } from '../../ui/text.js'
 import { decodeBase64, decodeText } from '../../ui/value.js';
 import { labelOf, toText } from './address.js';
 
-/** @typedef {import('../../api/http.js').Schemas['Entry']} Entry */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
-/** @typedef {import('../../ui/dom.js').View} View */
+/** @typedef {Schemas['Entry']} Entry */
 
 /** A download has begun long before its data is released. */
 const DOWNLOAD_MS = 60_000;

@@ -9,14 +9,12 @@ import { historyStart, loadHistory } from '../../ui/timeline.js';
 import { keyHref, toText } from './address.js';
 import { sizeOf } from './entry.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {Pick<Schemas['HistoryEvent'], 'revision' | 'time' | 'op' | 'size' | 'principal' | 'cause'>} Change */
 /** `limits` says what the history cannot show. @typedef {{ changes: Change[], next?: string | null, limits: string }} KeyHistory */
 
 const PAGE_SIZE = 20;
 
-/** @type {(reader: import('../../api/reader.js').Reader, key: Uint8Array, cursor: string | null) => Promise<KeyHistory>} */
+/** @type {(reader: Reader, key: Uint8Array, cursor: string | null) => Promise<KeyHistory>} */
 export async function loadKeyHistory(reader, key, cursor) {
   const text = toText(key);
   if (text !== null) {
@@ -55,7 +53,7 @@ function endedSession({ op, cause }) {
   return op === 'delete' && ['session_expired', 'session_closed', 'broken'].includes(cause ?? '');
 }
 
-/** @type {(key: Uint8Array, history: KeyHistory, route: import('../../router.js').Route, shown?: number) => View} */
+/** @type {(key: Uint8Array, history: KeyHistory, route: Route, shown?: number) => View} */
 export function historySection(key, { changes, next, limits }, route, shown) {
   /** @type {(change: Change) => View} */
   const link = ({ revision }) =>

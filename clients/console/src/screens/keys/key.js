@@ -21,7 +21,6 @@ import {
 import { downloadButton, entryFacts, mayAffect, readEntry, readPastEntry, sizeOf } from './entry.js';
 import { historySection, loadKeyHistory, whenAndWho } from './history.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./editor.js').Draft} Draft */
 /** @typedef {import('./entry.js').Entry} Entry */
 /** @typedef {{ draft: Draft | null }} Local */

@@ -9,8 +9,6 @@ import { fromWire, labelOf } from './address.js';
 import { entryDiff } from './diff-view.js';
 import { COMMENT_INPUT, CONFLICTS } from './editor.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {{ key: Uint8Array, prefix?: undefined } | { key?: undefined, prefix: Uint8Array }} Scope */
 /**
  * @typedef {object} Comparison
@@ -19,11 +17,11 @@ import { COMMENT_INPUT, CONFLICTS } from './editor.js';
  * @property {View} [drawn] The keys of `diff`, which are costly to draw.
  * @property {string[]} [skipped] The keys that a rollback leaves alone.
  */
-/** @typedef {(reader: import('../../api/reader.js').Reader, scope: Scope, revision: number, from?: number) => Promise<Comparison>} Loader */
+/** @typedef {(reader: Reader, scope: Scope, revision: number, from?: number) => Promise<Comparison>} Loader */
 
 const SHOWN_KEYS = 50;
 
-/** @type {(reader: import('../../api/reader.js').Reader, params: import('../../api/http.js').Params) => Promise<Comparison>} */
+/** @type {(reader: Reader, params: import('../../api/http.js').Params) => Promise<Comparison>} */
 async function compare(reader, params) {
   try {
     return { diff: await reader.get('v1/versions/diff', { ...params, limit: SHOWN_KEYS }) };

@@ -11,7 +11,7 @@ import { downloadButton, entryFacts, mayAffect, readEntry, readPastEntry } from 
 import { historySection, loadKeyHistory, whenAndWho } from './history.js';
 
 /** @typedef {import('./entry.js').Entry} Entry */
-/** A version is `null` if the key did not exist, and `undefined` if that is no longer known. @typedef {{ address: string, before?: Entry | null, after?: Entry | null, diff: import('../../ui/dom.js').View }} Comparison */
+/** A version is `null` if the key did not exist, and `undefined` if that is no longer known. @typedef {{ address: string, before?: Entry | null, after?: Entry | null, diff: View }} Comparison */
 
 export const versionScreen = defineScreen({
   /** The past is read once, which also keeps it on the screen after it is compacted. @type {() => { comparison: Comparison | null }} */

@@ -18,9 +18,6 @@ import { folderHref, fromWire, keyHref, keyOf, labelOf, parseRevision, prefixOf,
 import { mayAffect } from './entry.js';
 import { comparisonView, confirmRollback, hasRollback, loadChange, loadRollback } from './rollback.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../router.js').Route} Route */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./rollback.js').Scope} Scope */
 /**
  * @typedef {object} Data
@@ -37,7 +34,7 @@ export const versionsScreen = defineScreen({
   /** The comment of a rollback that conflicted is offered again. */
   local: () => ({ comment: '' }),
 
-  /** @type {(reader: import('../../api/reader.js').Reader, route: Route) => Promise<Data>} */
+  /** @type {(reader: Reader, route: Route) => Promise<Data>} */
   async load(reader, route) {
     const { params } = route;
     const scope = route.path.length > 0 ? { key: keyOf(route) } : { prefix: prefixOf(route) };

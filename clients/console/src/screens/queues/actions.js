@@ -11,9 +11,7 @@ import { name, notice, series } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
 import { isDeadLetterName } from './reads.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['QueueMessage']} Message */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** A dialog shows the values of this many messages. */
 const PREVIEWS = 5;

@@ -4,7 +4,6 @@ import { h } from '../../ui/dom.js';
 import { count } from '../../ui/format.js';
 
 /** @typedef {import('./reads.js').Queue} Queue */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** @type {{ label: string, style: string, size: (queue: Queue) => number }[]} */
 const SEGMENTS = [

@@ -9,8 +9,6 @@ import { count, plural } from '../../ui/format.js';
 import { actionButton } from '../../ui/result.js';
 import { name, notice, series } from '../../ui/text.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** The query parameters that select messages. @typedef {Record<string, string>} Selector */
 
 const SELECTOR_PARAMS = ['state', 'waiting_for', 'group', 'dedup_id', 'contains'];

@@ -6,9 +6,7 @@ import { count, elapsed, plural } from '../../ui/format.js';
 import { name, objectLink, ownerLink, relativeTime, series } from '../../ui/text.js';
 import { isDeadLetterName } from './reads.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('./reads.js').Queue} Queue */
-/** @typedef {import('../../ui/dom.js').View} View */
 /**
  * A part of a queue's state. It is never a warning, because the server decides when a state has become a problem.
  * @typedef {object} Finding

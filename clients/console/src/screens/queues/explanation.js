@@ -8,7 +8,6 @@ import { findMessages } from './reads.js';
 
 /** @typedef {import('./actions.js').Message} Message */
 /** @typedef {import('./reads.js').Queue} Queue */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('../../ui/timeline.js').PastEvent} PastEvent */
 /**
  * What is in front of a message.
@@ -29,7 +28,7 @@ const REMOVALS = new Map([
   ['dead_lettered', 'became a dead letter'],
 ]);
 
-/** @type {(reader: import('../../api/reader.js').Reader, queueName: string, message: Message) => Promise<Ahead>} */
+/** @type {(reader: Reader, queueName: string, message: Message) => Promise<Ahead>} */
 export async function loadAhead(reader, queueName, { id, state, group }) {
   if (state === 'ready') {
     const { items, next_cursor: more } = await findMessages(reader, queueName, { state, limit: EXAMINED, preview: 0 });

@@ -15,10 +15,9 @@ import { deadSentence, diagnose, missingItems } from './diagnosis.js';
 import { isDeadLetterName } from './reads.js';
 
 /** @typedef {import('./reads.js').Queue} Queue */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 export const listScreen = defineScreen({
-  /** @type {(reader: import('../../api/reader.js').Reader, route: import('../../router.js').Route) => Promise<import('../../ui/listing.js').Listing<Queue>>} */
+  /** @type {(reader: Reader, route: Route) => Promise<import('../../ui/listing.js').Listing<Queue>>} */
   load: (reader, route) => loadListing(reader, route, 'queues'),
 
   dependsOn: (family, _, { params }) => family === 'queues' && !params.has('cursor'),

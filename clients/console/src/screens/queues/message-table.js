@@ -11,7 +11,6 @@ import { valuePreview } from '../../ui/value.js';
 import { mayRetry, messageButtons, remove, retry } from './actions.js';
 
 /** @typedef {import('./actions.js').Message} Message */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** The IDs of the selected messages. @typedef {{ selected: Set<string> }} Selection */
 /** @typedef {import('../../live/visit.js').Context<Selection>} Context */
 

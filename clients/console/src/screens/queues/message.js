@@ -13,7 +13,6 @@ import { messageLink, reasonText } from './message-table.js';
 import { findMessages, hasReadableDeadLetters, mayAffect, readQueue } from './reads.js';
 
 /** @typedef {import('./actions.js').Message} Message */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** No more of a value is drawn. */
 const VALUE_BYTES = 64 * 1024;

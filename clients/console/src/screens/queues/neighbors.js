@@ -9,11 +9,8 @@ import { age, hint, name, objectLink, ownerLink, section, series } from '../../u
 import { messageLink } from './message-table.js';
 import { findMessages } from './reads.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['QueueMessage']} Message */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
 /** @typedef {import('./reads.js').QueueState} QueueState */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** The number of messages in flight that are searched for their consumers. */
 const MAX_EXAMINED = 200;

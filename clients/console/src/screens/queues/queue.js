@@ -26,8 +26,6 @@ import { findMessages, hasReadableDeadLetters, isDeadLetterName, isMessageId, ma
 import { release } from './release.js';
 import { sendMessage } from './send.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
-/** @typedef {import('../../router.js').Route} Route */
 /** @typedef {import('./reads.js').Messages} Messages */
 /** @typedef {import('./reads.js').Queue} Queue */
 /** @typedef {import('./reads.js').QueueState} QueueState */

@@ -4,8 +4,6 @@ import { may } from '../../api/account.js';
 import { path } from '../../api/http.js';
 import { scan } from '../../ui/listing.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
 /** A queue, with the name of its active consumer if that is known. @typedef {Schemas['Queue'] & { consumerName?: string | null }} Queue */
 /** @typedef {import('../../ui/listing.js').Page<Schemas['QueueMessage']>} Messages */
 /**

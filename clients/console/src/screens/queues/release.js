@@ -8,9 +8,7 @@ import { plural } from '../../ui/format.js';
 import { name, notice } from '../../ui/text.js';
 import { fillingSentence } from './diagnosis.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-
-/** @type {(queueName: string, barrier: Schemas['QueueBarrier'], filling: Schemas['QueueFilling']) => Promise<import('../../ui/dom.js').View>} */
+/** @type {(queueName: string, barrier: Schemas['QueueBarrier'], filling: Schemas['QueueFilling']) => Promise<View>} */
 export async function release(queueName, barrier, filling) {
   const outcome = await confirmAction({
     title: [`Release generation ${filling.generation} of `, name(queueName), ' now?'],

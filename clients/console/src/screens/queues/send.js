@@ -8,7 +8,7 @@ import { messageLink } from './message-table.js';
 
 /** @typedef {import('./reads.js').Queue} Queue */
 
-/** @type {(queueName: string, queue: Queue | null) => Promise<import('../../ui/dom.js').View>} */
+/** @type {(queueName: string, queue: Queue | null) => Promise<View>} */
 export async function sendMessage(queueName, queue) {
   const outcome = await confirmAction({
     title: ['Send a message to ', name(queueName), '?'],
@@ -26,7 +26,7 @@ export async function sendMessage(queueName, queue) {
   });
   if (!outcome) return null;
 
-  const [{ id, duplicate }] = /** @type {import('../../api/http.js').Schemas['QueueSent'][]} */ (outcome.responses);
+  const [{ id, duplicate }] = /** @type {Schemas['QueueSent'][]} */ (outcome.responses);
   return duplicate
     ? notice('warn', 'Nothing was added, because it is a duplicate of message ', messageLink(queueName, id), '.')
     : notice('ok', 'Sent message ', messageLink(queueName, id), '.');

@@ -6,8 +6,6 @@ import { confirmAction } from '../../ui/confirm.js';
 import { actionButton } from '../../ui/result.js';
 import { name } from '../../ui/text.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
-
 /** Returns the buttons that the user's roles allow. @type {(schedule: import('./status.js').Schedule) => View} */
 export function actionButtons({ name: scheduleName, paused, config }) {
   const base = path`v1/schedules/${scheduleName}`;

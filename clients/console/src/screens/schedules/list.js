@@ -11,10 +11,9 @@ import { dueTime, runBadge, stateBadge, statusSentence, target, timing } from '.
 
 /** @typedef {import('./status.js').Schedule} Schedule */
 /** @typedef {import('../../ui/listing.js').Listing<Schedule>} Listing */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 export const listScreen = defineScreen({
-  /** @type {(reader: import('../../api/reader.js').Reader, route: import('../../router.js').Route) => Promise<Listing>} */
+  /** @type {(reader: Reader, route: Route) => Promise<Listing>} */
   load: (reader, route) => loadListing(reader, route, 'schedules'),
 
   dependsOn: (family, _, { params }) => family === 'schedules' && !params.has('cursor'),

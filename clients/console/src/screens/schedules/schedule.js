@@ -16,7 +16,6 @@ import { createRequest } from './list.js';
 import { dueTime, runBadge, statusSentence, target, timing } from './status.js';
 
 /** @typedef {import('./status.js').Schedule} Schedule */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 export const scheduleScreen = defineScreen({
   async load(reader, { path: [scheduleName] }) {

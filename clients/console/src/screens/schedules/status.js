@@ -4,10 +4,8 @@ import { h } from '../../ui/dom.js';
 import { clockTime, count, elapsed } from '../../ui/format.js';
 import { badge, name, objectLink, relativeTime } from '../../ui/text.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['Schedule']} Schedule */
 /** @typedef {Schemas['ScheduleRun']} Run */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** @type {Map<string, import('../../ui/text.js').Tone>} */
 const RUN_TONES = new Map([

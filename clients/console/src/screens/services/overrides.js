@@ -7,7 +7,6 @@ import { h } from '../../ui/dom.js';
 import { actionButton } from '../../ui/result.js';
 import { name, notice } from '../../ui/text.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./picking.js').Instance} Instance */
 /** @typedef {import('./picking.js').Pool} Pool */
 /** Resolves to a notice of what happened, or to `null` if nothing did. @typedef {(pool: Pool, instance: Instance) => Promise<View>} Action */

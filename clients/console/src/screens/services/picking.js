@@ -6,9 +6,7 @@ import { h } from '../../ui/dom.js';
 import { count, durationMs, elapsed } from '../../ui/format.js';
 import { age, badge, name, relativeTime } from '../../ui/text.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['Instance']} Instance */
-/** @typedef {import('../../ui/dom.js').View} View */
 /**
  * @typedef {object} Pool
  * @property {Schemas['ServiceInstances']} service

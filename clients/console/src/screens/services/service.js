@@ -30,7 +30,6 @@ import { drainButton } from './drain.js';
 import { keptButtons, overrideButtons } from './overrides.js';
 import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges } from './picking.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./picking.js').Instance} Instance */
 /** @typedef {import('./picking.js').Pool} Pool */
 /** @typedef {import('../claims/rows.js').RowLimits} Local */
@@ -48,7 +47,7 @@ const loading = {
 
   async load(reader, { path: [serviceName = '', item] }) {
     const filter = { family: 'services', name: serviceName, ...(item && { item }) };
-    /** @type {[import('../../api/http.js').Schemas['ServiceInstances'] | null, Data['history'], Data['problems']]} */
+    /** @type {[Schemas['ServiceInstances'] | null, Data['history'], Data['problems']]} */
     const [service, history, problems] = await Promise.all([
       reader.find(path`v1/services/${serviceName}`),
       loadHistory(reader, { ...filter, op: SHOWN_EVENTS }),

@@ -9,9 +9,7 @@ import { nameClaims } from '../claims/names.js';
 import { firstRows } from '../claims/rows.js';
 import { isClaimFamily, isShared, keyOf, readClaims, successorsOf } from '../claims/state.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['Session']} Session */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('../claims/state.js').Claims} Claims */
 /** @typedef {import('../../live/visit.js').Context<import('../claims/rows.js').RowLimits>} Context */
 /** @typedef {Map<string, Claims | null>} Objects */
@@ -48,7 +46,7 @@ function tally(nouns) {
   return [...new Set(nouns)].map((noun) => plural(nouns.filter((it) => it === noun).length, noun));
 }
 
-/** @type {(reader: import('../../api/reader.js').Reader, holds: Schemas['SessionHold'][]) => Promise<Objects>} */
+/** @type {(reader: Reader, holds: Schemas['SessionHold'][]) => Promise<Objects>} */
 export async function readHeldObjects(reader, holds) {
   const explained = holds.filter((it) => isClaimFamily(it.family)).slice(0, EXPLAINED_HOLDS);
   const objects = await Promise.all(explained.map((hold) => readClaims(reader, 'findVisible', hold)));

@@ -11,9 +11,7 @@ import { name, notice } from '../../ui/text.js';
 import { isPattern } from './patterns.js';
 import { lagText } from './state.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['Subscription']} Subscription */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** @type {[string, string][]} */
 const POSITIONS = [

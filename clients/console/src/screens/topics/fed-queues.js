@@ -8,8 +8,6 @@ import { readSources } from '../queues/neighbors.js';
 import { withoutDeadSuffix } from '../queues/reads.js';
 import { queueFindings } from './state.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
 /** @typedef {import('../../ui/listing.js').Listing<Schemas['Topic']>} Listing */
 /** @typedef {import('../../ui/listing.js').Page<Schemas['Queue']>} Queues */
 /**

@@ -4,11 +4,10 @@ import { may } from '../../api/account.js';
 import { loadProblems } from '../../ui/problems.js';
 import { mayAffect, readQueue } from '../queues/reads.js';
 
-/** @typedef {import('../../api/reader.js').Reader} Reader */
 /** `lost` counts the lost messages that have not been dismissed. @typedef {import('../queues/reads.js').QueueState & { lost?: number }} Target */
 /**
  * `target` is absent if the subscription does not forward, or if its queue was not read.
- * @typedef {import('../../api/http.js').Schemas['Subscription'] & { target?: Target }} Subscription
+ * @typedef {Schemas['Subscription'] & { target?: Target }} Subscription
  */
 
 /** Each queue costs a request or two. */

@@ -13,9 +13,7 @@ import { withQueues } from './forwarding.js';
 import { isCaughtUp, stateBadges, stateSentence, worstFirst } from './state.js';
 import { subscriptionsOf } from './subscriptions.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** The list reads the subscriptions of this many topics, with one request each. */
 const EXPLAINED_TOPICS = 20;

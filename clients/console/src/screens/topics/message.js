@@ -6,11 +6,8 @@ import { href } from '../../router.js';
 import { answer, facts, heading, name, pairs, prose, relativeTime, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
-
 export const messageScreen = defineScreen({
-  /** @type {(reader: Reader, route: import('../../router.js').Route) => Promise<Schemas['TopicMessage'] | null>} */
+  /** @type {(reader: Reader, route: Route) => Promise<Schemas['TopicMessage'] | null>} */
   load: (reader, { path: [topic = '', seq = ''] }) =>
     reader.find(path`v1/topics/${topic}/messages/${seq}`, { format: 'json' }),
 

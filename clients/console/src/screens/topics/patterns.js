@@ -27,7 +27,7 @@ export function mayReadAll(prefix) {
 /**
  * Returns the readable patterns that match a topic and have subscriptions. One that matches `a.b` has its first wildcard
  * at the start or after `a.`, so the cost does not depend on the number of topics.
- * @type {(reader: import('../../api/reader.js').Reader, topic: string) => Promise<{ names: string[], isPartial: boolean }>}
+ * @type {(reader: Reader, topic: string) => Promise<{ names: string[], isPartial: boolean }>}
  */
 export async function patternsOf(reader, topic) {
   if (isPattern(topic)) return { names: [], isPartial: false };

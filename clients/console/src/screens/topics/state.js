@@ -8,7 +8,6 @@ import { hasUnknownQueue } from './forwarding.js';
 import { isPattern } from './patterns.js';
 
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
-/** @typedef {import('../../ui/dom.js').View} View */
 /**
  * A part of a subscription's state. The label fits in a table, and the clause follows the subscription's name.
  * @typedef {{ tone: import('../../ui/text.js').Tone, label: string, clause: View }} Finding

@@ -17,7 +17,6 @@ import { stateBadges, stateSentence } from './state.js';
 import { countedLag, deadLetterLink } from './subscriptions.js';
 
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 const FIGURES = /** @type {const} */ ({
   levels: [

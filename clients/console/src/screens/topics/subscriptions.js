@@ -11,10 +11,7 @@ import { hasUnknownQueue } from './forwarding.js';
 import { isPattern } from './patterns.js';
 import { lagText, stateBadges } from './state.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** @type {(reader: Reader, topic: string, cursor: string | null) => Promise<Schemas['SubscriptionPage'] | null>} */
 export async function subscriptionsOf(reader, topic, cursor) {

@@ -19,10 +19,7 @@ import { covers, isPattern, mayReadAll, patternsOf } from './patterns.js';
 import { isCaughtUp, stateSentence, worstFirst } from './state.js';
 import { subscriptionTable, subscriptionsOf } from './subscriptions.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /**
  * @typedef {object} Consumers
@@ -111,7 +108,7 @@ export const topicScreen = defineScreen({
 
 /**
  * An absent limit has its default, which spares the messages that a subscription still needs. 0 means no limit.
- * @type {(config: import('../../api/http.js').Schemas['TopicConfig']) => [string, View][]}
+ * @type {(config: Schemas['TopicConfig']) => [string, View][]}
  */
 function limits({ max_age: setAge, max_bytes: maxBytes, max_per_key: maxPerKey, overflow }) {
   const maxAge = setAge ?? (maxPerKey ? '0s' : '24h, only for handled messages');

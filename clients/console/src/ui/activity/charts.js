@@ -5,7 +5,6 @@ import { h } from '../dom.js';
 import { clockTime, count, perSecond } from '../format.js';
 import { rateIn } from './buckets.js';
 
-/** @typedef {import('../dom.js').View} View */
 /** @typedef {import('./recording.js').Recording} Recording */
 /** A level or total, and the class that colors it. @typedef {readonly [field: string, label: string, style: string]} Figure */
 /** `values` has one entry per bucket. @typedef {{ label: string, style: string, values: (number | undefined)[], current?: number }} Line */
