@@ -5,7 +5,7 @@ import { path } from '../../api/http.js';
 import { scan } from '../../ui/listing.js';
 import { loadProblems } from '../../ui/problems.js';
 import { readSources } from '../queues/neighbors.js';
-import { withoutDeadSuffix } from '../queues/reads.js';
+import { isDeadLetterName, withoutDeadSuffix } from '../queues/reads.js';
 import { queueFindings } from './state.js';
 
 /** @typedef {import('../../ui/listing.js').Listing<Schemas['Topic']>} Listing */
@@ -56,13 +56,13 @@ async function troubledQueues(reader) {
   const problems = await Promise.all(
     dropping.map((it) => loadProblems(reader, { family: 'queues', prefix: it || null })),
   );
-  const losses = new Map(
-    problems.flatMap((it) => it.items.filter(({ lost }) => lost).map(({ name, lost }) => [name, lost])),
-  );
+  const losses = problems.flatMap((it) => it.items).filter((it) => it.lost);
 
   const troubled = queues.filter((queue) => {
-    const target = { queueName: queue.name, queue, deadName: null, dead: queue.dead, lost: losses.get(queue.name) };
-    return queueFindings(target).length > 0;
+    const lost = losses.find((it) => it.name === queue.name)?.lost;
+    return isDeadLetterName(queue.name)
+      ? queue.length > 0
+      : queueFindings({ queue, dead: queue.dead, lost }).length > 0;
   });
   return {
     // An unconfigured queue is not listed while it is empty, but its dead-letter queue is.

@@ -48,7 +48,7 @@ export function findingsOf(subscription, shownTopic) {
   return findings.filter((it) => it !== false);
 }
 
-/** What a queue adds to the state of the subscriptions that feed it. @type {(target: import('./forwarding.js').Target) => Finding[]} */
+/** What a queue adds to the state of the subscriptions that feed it. @type {(target: Pick<import('./forwarding.js').Target, 'queue' | 'dead' | 'lost'>) => Finding[]} */
 export function queueFindings({ queue, dead, lost = 0 }) {
   /** @type {(tone: Finding['tone'], number: number, noun: string) => Finding[]} */
   const counted = (tone, number, noun) => {
