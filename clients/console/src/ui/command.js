@@ -22,14 +22,14 @@ export function empty(sentence, ...requests) {
   return h('div.empty', null, h('p', null, sentence), command(...requests));
 }
 
-/** @type {(text: string, label?: string) => View} */
-export function copyButton(text, label = 'Copy') {
+/** @type {(text: string) => View} */
+function copyButton(text) {
   /** @type {(event: { currentTarget: HTMLElement }) => void} */
   const onclick = ({ currentTarget: button }) => {
     button.dataset.result = copy(text) ? 'Copied' : 'Not copied';
     setTimeout(() => delete button.dataset.result, 1500);
   };
-  return h('button.copy', { type: 'button', onclick }, h('span', null, label));
+  return h('button.copy', { type: 'button', onclick }, h('span', null, 'Copy'));
 }
 
 /** `navigator.clipboard` does not exist over plain HTTP, but the copy command works everywhere. @type {(text: string) => boolean} */

@@ -1,5 +1,7 @@
 // The fields with which a user writes a message for a queue or topic, and the request that they describe.
 
+import { jsonError } from './value.js';
+
 /** @typedef {import('./fields.js').Field} Field */
 /** @typedef {import('./fields.js').Values} Values */
 
@@ -10,7 +12,7 @@ const HEADER = /^([\w.-]+) *: *([ -~]*)$/;
 /** Each of `options` is named after its query parameter. @type {(options: Field[]) => Field[]} */
 export function messageFields(options) {
   return [
-    { name: 'value', label: 'Value', rows: 5, isOptional: true, error: jsonError },
+    { name: 'value', label: 'Value', rows: 5, isOptional: true, error: valueError },
     {
       name: 'type',
       label: 'Content type',
@@ -57,12 +59,7 @@ function headerError({ headers }) {
 }
 
 /** @type {(values: Values) => string | false} */
-function jsonError({ value, type }) {
-  try {
-    if (type === JSON_TYPE) JSON.parse(value);
-    return false;
-  } catch (error) {
-    if (!(error instanceof SyntaxError)) throw error;
-    return `The value is not JSON: ${error.message}`;
-  }
+function valueError({ value, type }) {
+  const error = type === JSON_TYPE && jsonError(value);
+  return error ? `The value is not JSON: ${error}` : false;
 }

@@ -30,12 +30,16 @@ export function decodeText(data, isCut = false) {
   }
 }
 
+/** The size of a value in bytes. @type {(stored: Stored) => number} */
+export function sizeOf({ value_base64: base64 }) {
+  return base64 ? (base64.length / 4) * 3 - base64.slice(-2).replace(/[^=]/g, '').length : 0;
+}
+
 /** @type {(stored: Stored, limit: number) => { data: Uint8Array, text: string | null, size: number, isCut: boolean }} */
-function head({ value_base64: base64, truncated }, limit) {
-  const encoded = base64 ?? '';
-  const data = decodeBase64(encoded.slice(0, Math.ceil(limit / 3) * 4));
-  const size = (encoded.length / 4) * 3 - (/=*$/.exec(encoded.slice(-2))?.[0].length ?? 0);
-  const isCut = size > data.length || Boolean(truncated);
+function head(stored, limit) {
+  const data = decodeBase64((stored.value_base64 ?? '').slice(0, Math.ceil(limit / 3) * 4));
+  const size = sizeOf(stored);
+  const isCut = size > data.length || Boolean(stored.truncated);
   return { data, text: decodeText(data, isCut), size, isCut };
 }
 
@@ -67,17 +71,22 @@ function hex(data) {
   return cells.join('').trimEnd();
 }
 
+/** Returns why the text is not JSON, or `null` if it is. @type {(text: string) => string | null} */
+export function jsonError(text) {
+  try {
+    JSON.parse(text);
+    return null;
+  } catch (error) {
+    return error instanceof Error ? error.message : String(error);
+  }
+}
+
 /**
  * Indents one line of JSON by changing only the whitespace between its tokens. Any other text is returned as it is.
  * @type {(text: string) => string}
  */
 export function indentJson(text) {
-  if (!/^[[{][^\n]*\n?$/.test(text)) return text;
-  try {
-    JSON.parse(text);
-  } catch {
-    return text;
-  }
+  if (!/^[[{][^\n]*\n?$/.test(text) || jsonError(text)) return text;
   let depth = 0;
   const newLine = () => `\n${'  '.repeat(Math.min(depth, JSON_DEPTH))}`;
   return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|\s+/g, (token) => {

@@ -3,8 +3,9 @@
 import { h, reveal } from '../../ui/dom.js';
 import { bytes, count, plural } from '../../ui/format.js';
 import { hint, name } from '../../ui/text.js';
+import { sizeOf } from '../../ui/value.js';
 import { diffLines, endingOf, splitLines } from './diff.js';
-import { sizeOf, textOf } from './entry.js';
+import { textOf } from './entry.js';
 
 /** @typedef {import('./entry.js').Entry} Entry */
 /** An edit with its line numbers, and the line that it replaces or is replaced by. @typedef {import('./diff.js').Edit & { from?: number, to?: number, partner?: string }} Row */

@@ -5,9 +5,10 @@ import { h } from '../../ui/dom.js';
 import { VERBATIM } from '../../ui/fields.js';
 import { bytes } from '../../ui/format.js';
 import { hint, name, notice } from '../../ui/text.js';
+import { jsonError, sizeOf } from '../../ui/value.js';
 import { labelOf, toBytes, toText } from './address.js';
 import { textDiff } from './diff-view.js';
-import { sizeOf, textOf } from './entry.js';
+import { textOf } from './entry.js';
 import { fromField, toField } from './line-endings.js';
 
 /** @typedef {import('./entry.js').Entry} Entry */
@@ -95,16 +96,6 @@ function jsonWarning({ text, original, contentType }, key) {
   const isJson = isDeclared || (/^\s*[[{]/.test(original) && jsonError(toField(original)) === null);
   const error = isJson && jsonError(text);
   return error && notice('warn', 'This is not valid JSON: ', name(error, 200));
-}
-
-/** @type {(text: string) => string | null} */
-function jsonError(text) {
-  try {
-    JSON.parse(text);
-    return null;
-  } catch (error) {
-    return error instanceof Error ? error.message : String(error);
-  }
 }
 
 /**

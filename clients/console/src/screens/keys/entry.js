@@ -3,7 +3,7 @@
 import { ApiError } from '../../api/http.js';
 import { bytes, count } from '../../ui/format.js';
 import { button, facts, name, objectLink, relativeTime } from '../../ui/text.js';
-import { decodeBase64, decodeText } from '../../ui/value.js';
+import { decodeBase64, decodeText, sizeOf } from '../../ui/value.js';
 import { labelOf, toText } from './address.js';
 
 /** @typedef {Schemas['Entry']} Entry */
@@ -39,11 +39,6 @@ export function mayAffect(key, family, changed) {
 /** Returns `null` for a binary value. @type {(entry: Entry) => string | null} */
 export function textOf(entry) {
   return decodeText(decodeBase64(entry.value_base64 ?? ''));
-}
-
-/** @type {(entry: Entry) => number} */
-export function sizeOf({ value_base64: base64 = '' }) {
-  return Math.floor(((base64.length - base64.slice(-2).replace(/[^=]/g, '').length) * 3) / 4);
 }
 
 /** @type {(entry: Entry) => View} */

@@ -6,8 +6,8 @@ import { bytes } from '../../ui/format.js';
 import { table } from '../../ui/table.js';
 import { hint, name, relativeTime, section, timeOfDay } from '../../ui/text.js';
 import { historyStart, loadHistory } from '../../ui/timeline.js';
+import { sizeOf } from '../../ui/value.js';
 import { keyHref, toText } from './address.js';
-import { sizeOf } from './entry.js';
 
 /** @typedef {Pick<Schemas['HistoryEvent'], 'revision' | 'time' | 'op' | 'size' | 'principal' | 'cause'>} Change */
 /** `limits` says what the history cannot show. @typedef {{ changes: Change[], next?: string | null, limits: string }} KeyHistory */

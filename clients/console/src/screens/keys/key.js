@@ -5,7 +5,7 @@ import { defineScreen } from '../../live/visit.js';
 import { h } from '../../ui/dom.js';
 import { actionButton } from '../../ui/result.js';
 import { answer, button, hint, name, notice, objectLink, section } from '../../ui/text.js';
-import { valueBlock } from '../../ui/value.js';
+import { sizeOf, valueBlock } from '../../ui/value.js';
 import { SLASH, folderHref, keyHeading, keyHref, keyOf, labelOf } from './address.js';
 import { deleteKey } from './delete.js';
 import { entryDiff } from './diff-view.js';
@@ -18,7 +18,7 @@ import {
   valueField,
   whyNotEditable,
 } from './editor.js';
-import { downloadButton, entryFacts, mayAffect, readEntry, readPastEntry, sizeOf } from './entry.js';
+import { downloadButton, entryFacts, mayAffect, readEntry, readPastEntry } from './entry.js';
 import { historySection, loadKeyHistory, whenAndWho } from './history.js';
 
 /** @typedef {import('./editor.js').Draft} Draft */
