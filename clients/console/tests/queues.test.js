@@ -190,11 +190,12 @@ withAuth('offers a team a command that works, and only the actions that it may p
 
 withoutAuth('lists the busy consumers, and shows every column of a wide table', async ({ api, open }) => {
   const queue = queueAt(api, 'q-wide');
+  await queue.configure({ kind: 'priority' });
   const worker = 'billing-worker.py@payments-6d5f8b7c9d-x2x7k/4711';
   for (const group of ['a', 'a', 'b']) await queue.send('job', `group=customer-7f3e9c1a-5b2d-4e8f-9a6c-${group}`);
   await queue.settle('nack', await queue.receive(), path`delay=0s&reason=${'connection refused '.repeat(9)}`);
   await queue.receive(path`max=2&owner=${worker}`);
-  await queue.send('large '.repeat(999), 'delay=1h');
+  await queue.send('large '.repeat(999), 'delay=1h&priority=9');
   await queue.send('next', 'group=customer-7f3e9c1a-5b2d-4e8f-9a6c-a');
 
   const page = await open('#/queues/q-wide', { width: 1360 });
@@ -326,4 +327,17 @@ withoutAuth('finds a waiting, running and finished job by its deduplication ID o
   await go(page, '#/queues/q-orders?group=shop');
   await events.getByRole('link', { name: id }).first().click();
   await sees(answer(page), 'This message was acknowledged');
+});
+
+withoutAuth('shows dead letters, groups and events without a leader', async ({ api, cluster, open }) => {
+  const queue = queueAt(api, 'q-leaderless');
+  await queue.kill('poison', 'broken');
+  for (const value of ['first', 'second']) await queue.send(value, 'group=shop');
+  await queue.read();
+  await Promise.all(cluster.nodes.slice(1).map((node) => node.kill()));
+
+  const page = await open('#/queues/q-leaderless');
+  await sees(page, 'local copy', 'poison', 'Largest groups: shop (2).');
+  await page.getByRole('link', { name: 'shop', exact: true }).click();
+  await sees(page.getByRole('table', { name: 'Events' }), 'group shop');
 });
