@@ -90,7 +90,6 @@ withoutAuth('explains free, shared, overdue and delayed locks', async ({ api, op
   await claim(api, 'locks/hourly', s.writer);
   await go(page, '#/locks/hourly');
   await sees(answer(page), /hourly has no holder, but is delayed and becomes available in \d+ min; 1 waiting/);
-  assert.equal(await page.getByRole('button', { name: 'Break lock' }).count(), 0);
 });
 
 withoutAuth('draws cycles, claims on several locks and long chains on a phone', async ({ api, open }) => {

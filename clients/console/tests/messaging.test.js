@@ -125,7 +125,7 @@ withoutAuth('releases only the generation that was shown, and only once', async 
   await api.post(`${queue}/messages?id=north`, 'x');
   await confirm(page, 'Release');
   await sees(page, `Released generation ${first + 1} with 1 item.`);
-  assert.equal((await api.get(queue)).filling.generation, 3);
+  assert.equal((await api.get(queue)).filling.generation, first + 2);
   await api.delete(queue);
 });
 

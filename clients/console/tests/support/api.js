@@ -48,7 +48,7 @@ export class Api {
       body: isJson ? JSON.stringify(body) : body,
       headers: {
         ...(this.#token && { authorization: `Bearer ${this.#token}` }),
-        ...(method !== 'GET' && { 'idempotency-key': randomUUID() }),
+        ...(method !== 'GET' && target !== '/v1/auth/login' && { 'idempotency-key': randomUUID() }),
         ...(isJson && { 'content-type': 'application/json' }),
         ...Object.fromEntries(new Headers(headers)),
       },
