@@ -99,7 +99,7 @@ withoutAuth('links from the Overview to the retry of dead letters', async ({ t, 
     const row = problems(page).getByRole('listitem').filter({ hasText: queue });
     await row.getByRole('link', { name: 'Review and retry' }).click();
     await click(page, 'Retry all');
-    await confirm(page, 'Retry all');
+    await confirm(page, 'Retry');
     await sees(page, 'Retried 1 dead letter');
     await go(page, '#/overview');
   }
@@ -125,7 +125,7 @@ inBothModes('runs one delayed message now, and then all', async ({ api, open }) 
 
   for (const value of ['y', 'z']) await api.post('/v1/queues/p-later/messages?delay=1h', value);
   await click(page, 'Run all now');
-  await confirm(page, 'Run now');
+  await confirm(page, 'Run');
   await sees(page, 'Ended the delay of 2 messages.', '3 messages ready');
 });
 
@@ -134,9 +134,8 @@ inBothModes('deletes a key, but not one that has changed', async ({ api, open })
   const page = await open('#/keys/p-delete');
   await click(page, 'Delete');
   await api.put('/v1/kv/p-delete', 'two');
-  await click(page.getByRole('dialog'), 'Delete');
-  await sees(page.getByRole('dialog'), 'The request was rejected');
-  await confirm(page, 'Cancel');
+  await confirm(page, 'Delete');
+  await sees(page, 'Nothing was deleted, because the key has changed since you saw it.');
   await sees(page.getByRole('region', { name: 'Value' }), 'two');
   await click(page, 'Delete');
   await confirm(page, 'Delete');
@@ -191,4 +190,15 @@ withAuth('offers to dismiss lost messages only to those who may configure the qu
   await confirm(page, 'Dismiss problem');
   await seesNo(page, 'has lost 1 message');
   assert.equal((await api.get('/v1/attention?family=queues&name=leaky')).total, 0);
+});
+
+withoutAuth('dismisses only the losses that the dialog shows', async ({ api, open }) => {
+  await api.post('/v1/queues/leaking/messages?ttl=1s', 'x');
+  const page = await open('#/queues/leaking');
+  await click(page, 'Dismiss the problem of leaking');
+  await api.post('/v1/queues/leaking/messages?ttl=1s', 'y');
+  await until(async () => (await api.get('/v1/queues/leaking')).dropped === 2);
+  await sees(page.getByRole('dialog'), 'the 1 lost message');
+  await confirm(page, 'Dismiss problem');
+  await sees(page, 'Nothing was dismissed, because more was lost meanwhile', 'has lost 2 messages');
 });

@@ -90,9 +90,10 @@ inBothModes('finds dead letters, and retries one, some and all', async ({ api, o
   await seesNo(letters, 'dear dee');
   await sees(letters, 'dear eve', ids[4]);
   await click(page, 'Retry all');
-  await confirm(page, 'Retry all');
-  await sees(page, 'Retried 2 dead letters.');
-  assert.deepEqual(await queue.values(), ['dear ann', 'dear bob', 'dear cy', 'dear dee', 'dear eve']);
+  await sees(page.getByRole('dialog'), 'Retry 1 dead letter of q-dead?');
+  await confirm(page, 'Retry');
+  await sees(page, 'Retried 1 dead letter.');
+  assert.deepEqual(await queue.values(), ['dear ann', 'dear bob', 'dear cy', 'dear eve']);
 });
 
 withoutAuth('explains delays, a single active consumer and barriers', async ({ api, open }) => {
@@ -187,12 +188,15 @@ withAuth('offers a team a command that works, and only the actions that it may p
   assert.deepEqual(await page.locator('main').getByRole('button').allInnerTexts(), ['Send message']);
 });
 
-withoutAuth('lists the busy consumers, and keeps the buttons of a wide table in view', async ({ api, open }) => {
+withoutAuth('lists the busy consumers, and shows every column of a wide table', async ({ api, open }) => {
   const queue = queueAt(api, 'q-wide');
+  await queue.configure({ kind: 'priority' });
   const worker = 'billing-worker.py@payments-6d5f8b7c9d-x2x7k/4711';
   for (const group of ['a', 'a', 'b']) await queue.send('job', `group=customer-7f3e9c1a-5b2d-4e8f-9a6c-${group}`);
   await queue.settle('nack', await queue.receive(), path`delay=0s&reason=${'connection refused '.repeat(9)}`);
   await queue.receive(path`max=2&owner=${worker}`);
+  await queue.send('large '.repeat(999), 'delay=1h&priority=9');
+  await queue.send('next', 'group=customer-7f3e9c1a-5b2d-4e8f-9a6c-a');
 
   const page = await open('#/queues/q-wide', { width: 1360 });
   await sees(page.getByRole('table', { name: 'Busy consumers' }).locator('tbody'), worker, / 2$/);
@@ -200,5 +204,140 @@ withoutAuth('lists the busy consumers, and keeps the buttons of a wide table in 
   const table = await page.locator('.table', { has: page.getByRole('table', { name: 'Messages' }) }).boundingBox();
   const button = await page.getByRole('button', { name: 'Delete', exact: true }).first().boundingBox();
   assert.ok(button.x + button.width <= table.x + table.width);
+  const ageCell = await page.locator('[data-label=Age]').first().boundingBox();
+  const actionsCell = await page.locator('[data-label=Actions]').first().boundingBox();
+  assert.ok(ageCell.x + ageCell.width <= actionsCell.x + 1);
   await api.delete('/v1/queues/q-wide');
+});
+
+withoutAuth('deletes the selected messages that still exist, and says so in view', async ({ api, open }) => {
+  const items = Array.from({ length: 45 }, (_, n) => ({ value: `job <${n}>` }));
+  const sent = await api.post('/v1/queues/q-scrolled/messages?batch=true', { items });
+  const page = await open('#/queues/q-scrolled', { height: 400 });
+  for (const { id } of sent.items.slice(0, 3)) await page.getByLabel(`Select ${id}`, { exact: true }).check();
+  await click(page, 'Delete selected');
+  await api.delete(`/v1/queues/q-scrolled/messages/${sent.items[0].id}`);
+  await confirm(page, 'Delete');
+  await sees(page, `Deleted 2 messages. ${sent.items[0].id} was already gone.`);
+
+  await click(page.getByRole('row').filter({ hasText: 'job <44>' }), 'Delete');
+  await confirm(page, 'Delete');
+  const { y } = await page.getByText('Deleted 1 message.').boundingBox();
+  assert.ok(y >= 0 && y < 400, `the result is at ${y}`);
+  await click(page, 'Close');
+  await seesNo(page, 'Deleted 1 message.');
+  assert.equal((await api.get('/v1/queues/q-scrolled')).length, 41);
+});
+
+withoutAuth('offers no action on the previous rows while a search runs', async ({ api, open }) => {
+  const queue = queueAt(api, 'q-searched');
+  for (const value of ['hay', 'needle']) await queue.send(value);
+  const page = await open('#/queues/q-searched');
+  const table = page.getByRole('table', { name: 'Messages' });
+  await sees(table, 'hay');
+
+  const { promise: released, resolve: release } = Promise.withResolvers();
+  await page.route(/contains=needle/, (route) => released.then(() => route.continue()));
+  await page.getByLabel('Search text').fill('needle');
+  await sees(page, 'Searching…');
+  assert.equal(await page.getByRole('region', { name: 'Messages' }).getByRole('button').count(), 0);
+
+  release();
+  await seesNo(page, 'Searching…', 'hay');
+  await click(table, 'Delete');
+  await sees(page.getByRole('dialog'), 'needle');
+});
+
+withoutAuth('shows the whole reason on the page of a dead letter, also after it is gone', async ({ api, open }) => {
+  const traceback = `Traceback:\n${'  File "worker.py", line 7, in handle\n'.repeat(8)}KeyError: 'address'`;
+  const id = await queueAt(api, 'q-traceback').kill('job', traceback);
+  const page = await open(`#/queues/q-traceback/${id}`);
+  await sees(page.getByRole('region', { name: 'Last failure' }), traceback);
+
+  await click(page, 'Delete');
+  await confirm(page, 'Delete');
+  await sees(answer(page), 'It has since left the dead-letter queue.');
+  await sees(page.getByRole('table', { name: 'Events' }), traceback);
+});
+
+inBothModes("finds the largest group, and deletes that tenant's counted messages", async ({ api, open }) => {
+  const queue = queueAt(api, 'q-tenants');
+  const items = Array.from({ length: 63 }, (_, n) => ({ value: 'job', group: n < 60 ? 'noisy' : 'quiet' }));
+  await api.post('/v1/queues/q-tenants/messages?batch=true', { items });
+  await queue.receive();
+  const page = await open('#/queues/q-tenants');
+  await sees(page, 'Largest groups: noisy (60) and quiet (3).');
+  await page.getByRole('link', { name: 'noisy', exact: true }).click();
+  await sees(page, 'Recent events');
+
+  await click(page, 'Delete all');
+  await sees(page.getByRole('dialog'), 'Delete 59 messages of q-tenants?', 'group=noisy', '1 message in flight');
+  await queue.send('later', 'group=noisy');
+  await confirm(page, 'Delete');
+  await sees(page, 'Deleted 59 messages.');
+  assert.deepEqual((await queue.values('group=noisy')).sort(), ['job', 'later']);
+  assert.equal((await queue.values('group=quiet')).length, 3);
+});
+
+withoutAuth('counts a queue in several parts before it deletes', async ({ api, open }) => {
+  const items = Array.from({ length: 1000 }, () => ({ value: 'x', group: 'flood' }));
+  for (let batch = 0; batch < 11; batch++) await api.post('/v1/queues/q-flood/messages?batch=true', { items });
+  const page = await open('#/queues/q-flood');
+  await sees(page, 'Largest groups among the first 10,000 messages: flood (10,000).');
+  await click(page, 'Delete all');
+  await sees(page.getByRole('dialog'), 'Delete 11,000 messages of q-flood?');
+  await confirm(page, 'Delete');
+  await sees(page, 'Deleted 11,000 messages.');
+});
+
+withoutAuth('ends the backoffs, but not the delays', async ({ api, open }) => {
+  const queue = queueAt(api, 'q-backoff');
+  await queue.configure({ retry: { min: '1h', max: '1h' } });
+  await queue.send('reminder', 'delay=24h');
+  await queue.send('failing');
+  await queue.settle('nack', await queue.receive());
+  const page = await open('#/queues/q-backoff');
+  await sees(page, 'reminder');
+  await page.getByLabel('Waiting for').selectOption('its retry backoff');
+  await seesNo(page, 'reminder');
+
+  await click(page, 'Run all now');
+  await sees(page.getByRole('dialog'), 'Run 1 message of q-backoff?', 'waiting_for=retry');
+  await confirm(page, 'Run');
+  await sees(page, 'Ended the delay of 1 message.');
+  assert.deepEqual(await queue.values('state=delayed'), ['reminder']);
+});
+
+withoutAuth('finds a waiting, running and finished job by its deduplication ID or group', async ({ api, open }) => {
+  const queue = queueAt(api, 'q-orders');
+  const id = await queue.send('ship it', 'dedup_id=order-4711&group=shop');
+  await queue.send('another', 'dedup_id=order-4712&delay=1h');
+  const page = await open('#/queues/q-orders');
+  const messages = page.getByRole('region', { name: 'Messages' });
+  const events = page.getByRole('table', { name: 'Events' });
+  await page.getByLabel('Deduplication ID').fill('order-4711');
+  await sees(events, 'deduplication ID order-4711');
+  await sees(messages, 'ship it', 'ready');
+  await seesNo(messages, 'another');
+  const delivery = await queue.receive();
+  await sees(messages, 'in flight');
+  await queue.settle('ack', delivery);
+  await sees(events, 'acked');
+
+  await go(page, '#/queues/q-orders?group=shop');
+  await events.getByRole('link', { name: id }).first().click();
+  await sees(answer(page), 'This message was acknowledged');
+});
+
+withoutAuth('shows dead letters, groups and events without a leader', async ({ api, cluster, open }) => {
+  const queue = queueAt(api, 'q-leaderless');
+  await queue.kill('poison', 'broken');
+  for (const value of ['first', 'second']) await queue.send(value, 'group=shop');
+  await queue.read();
+  await Promise.all(cluster.nodes.slice(1).map((node) => node.kill()));
+
+  const page = await open('#/queues/q-leaderless');
+  await sees(page, 'local copy', 'poison', 'Largest groups: shop (2).');
+  await page.getByRole('link', { name: 'shop', exact: true }).click();
+  await sees(page.getByRole('table', { name: 'Events' }), 'group shop');
 });

@@ -55,8 +55,11 @@ withoutAuth('does not roll back over a change that the user has not seen', async
   await follow(page, 'after this change');
   await click(page, 'Roll back');
   await api.put('/v1/kv/v-race/k', 'three');
-  await click(page.getByRole('dialog'), 'Roll back');
-  await sees(page.getByRole('dialog'), 'The request was rejected');
+  await page.getByLabel('Comment').fill('back to one');
+  await confirm(page, 'Roll back');
+  await sees(page, 'Nothing was rolled back, because a key has changed since the preview.');
+  await click(page, 'Roll back');
+  assert.equal(await page.getByLabel('Comment').inputValue(), 'back to one');
   await confirm(page, 'Cancel');
   assert.deepEqual(await values(api, 'v-race/'), ['three']);
 
@@ -77,4 +80,16 @@ withAuth('offers a rollback only to a writer, and names the versioned prefixes',
   await sees(answer(page), 'v-other is not within a versioned prefix.');
   await follow(page, 'v-read/');
   await sees(answer(page), 'Each key under v-read/ keeps its last 20 versions.');
+});
+
+withoutAuth('compares two older versions that are not adjacent', async ({ api, open }) => {
+  await api.put('/v1/versions/policies?prefix=v-far/');
+  const revisions = [];
+  for (const value of ['one', 'two', 'three', 'four'])
+    revisions.push((await api.put('/v1/kv/v-far/k', value)).revision);
+  const [first, , third] = revisions;
+  const page = await open(`#/keys/v-far/k?versions=true&at=${first}`);
+  const row = page.getByRole('row').filter({ has: page.getByRole('link', { name: String(third), exact: true }) });
+  await follow(row, `Compare with ${first}`);
+  assert.deepEqual(await changedLines(region(page, `Change from revision ${first} to ${third}`)), ['−one', '+three']);
 });

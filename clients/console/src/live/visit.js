@@ -3,9 +3,7 @@
 import { ApiError } from '../api/http.js';
 import { Reader } from '../api/reader.js';
 
-/** @typedef {import('../router.js').Route} Route */
 /** @typedef {import('./hub.js').Frame} Frame */
-/** @typedef {import('../ui/dom.js').View} View */
 /**
  * Whether the data still holds: `loading` if newer data is on its way, and `unknown` if the page cannot follow changes.
  * @typedef {'current' | 'loading' | 'unknown'} Freshness
@@ -56,6 +54,8 @@ export class Visit {
   loaded = null;
   /** Why the last load failed. @type {Error | null} */
   error = null;
+  /** What the user's last action did. @type {View} */
+  result = null;
   /** While true, changes are noted but not loaded. */
   isPaused = false;
   /** While true, loads read the node's local copy at once, instead of first waiting for a leader. */

@@ -3,35 +3,15 @@
 import { account, may } from '../api/account.js';
 import { ApiError } from '../api/http.js';
 import { defineScreen } from '../live/visit.js';
-import { href, setParams } from '../router.js';
+import { SCREEN_LABELS, href } from '../router.js';
 import { empty } from '../ui/command.js';
-import { pager, searchBox, toolbar } from '../ui/controls.js';
-import { h } from '../ui/dom.js';
+import { menu, pager, searchBox, toolbar } from '../ui/controls.js';
 import { parseClockTime } from '../ui/format.js';
 import { PAGE_SIZE } from '../ui/listing.js';
 import { answer, heading, hint, objectLink, relativeTime } from '../ui/text.js';
 import { eventTable, historyStart, loadHistory } from '../ui/timeline.js';
 
-/** @typedef {import('../router.js').Route} Route */
-/** @typedef {import('../ui/dom.js').View} View */
-
-const FAMILIES = [
-  'kv',
-  'locks',
-  'semaphores',
-  'elections',
-  'queues',
-  'schedules',
-  'rates',
-  'services',
-  'topics',
-  'sessions',
-  'barriers',
-  'latches',
-  'counters',
-  'groups',
-  'fences',
-];
+const FAMILIES = [...SCREEN_LABELS.keys(), 'barriers', 'latches', 'counters', 'groups', 'fences'];
 /** The resource types whose name is not the plural of their noun with an `s`. */
 const NOUNS = new Map([
   ['kv', 'key'],
@@ -46,7 +26,7 @@ const REJECTIONS = new Map([
 ]);
 
 const feed = defineScreen({
-  /** @type {(reader: import('../api/reader.js').Reader, route: Route) => Promise<import('../ui/timeline.js').History & { rejection?: ApiError }>} */
+  /** @type {(reader: Reader, route: Route) => Promise<import('../ui/timeline.js').History & { rejection?: ApiError }>} */
   async load(reader, { params }) {
     try {
       const filter = Object.fromEntries(FILTERS.map((it) => [it, params.get(it)]));
@@ -80,7 +60,7 @@ const feed = defineScreen({
         familyMenu(route),
         object === null
           ? searchBox(route, 'prefix', 'Name starts with')
-          : searchBox(route, 'item', 'Message or instance ID'),
+          : searchBox(route, 'item', 'ID, group or deduplication ID'),
         searchBox(route, 'op', 'Event, such as broken'),
         searchBox(route, 'until', 'Until, such as 03:12'),
         (account.me?.closed || route.params.has('principal')) &&
@@ -123,18 +103,13 @@ function summary({ items: [latest], next_cursor: next }, { params }) {
 }
 
 /** @type {(route: Route) => View} */
-function familyMenu({ params }) {
-  const value = params.get('family') ?? '';
-  const families = new Set([
-    ...FAMILIES.filter((it) => it === 'sessions' || may('read', it)),
-    ...(value ? [value] : []),
-  ]);
-  /** @type {(event: { currentTarget: HTMLSelectElement }) => void} */
-  const onchange = ({ currentTarget }) => setParams({ family: currentTarget.value });
-  return h(
-    'select',
-    { 'aria-label': 'Resource type', value, onchange },
-    h('option', { value: '' }, 'All types'),
-    [...families].map((family) => h('option', { key: family, value: family }, family)),
+function familyMenu(route) {
+  const readable = FAMILIES.filter((it) => it === 'sessions' || may('read', it));
+  const families = new Set(['', ...readable, route.params.get('family') ?? '']);
+  return menu(
+    route,
+    'family',
+    'Resource type',
+    [...families].map((it) => [it, it || 'All types']),
   );
 }

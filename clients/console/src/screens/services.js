@@ -8,13 +8,11 @@ import { table } from '../ui/table.js';
 import { badge, meter, objectLink } from '../ui/text.js';
 import { instanceScreen, registration, serviceScreen } from './services/service.js';
 
-/** @typedef {import('../api/http.js').Schemas['Service']} Service */
+/** @typedef {Schemas['Service']} Service */
 /** @typedef {import('../ui/listing.js').Listing<Service>} Listing */
-/** @typedef {import('../ui/dom.js').View} View */
-/** @typedef {import('../router.js').Route} Route */
 
 const list = defineScreen({
-  /** @type {(reader: import('../api/reader.js').Reader, route: Route) => Promise<Listing>} */
+  /** @type {(reader: Reader, route: Route) => Promise<Listing>} */
   load: (reader, route) => loadListing(reader, route, 'services'),
 
   dependsOn: (family) => family === 'services',
@@ -40,7 +38,8 @@ function healthyFraction({ healthy, instances }) {
 }
 
 /** @type {(listing: Listing, isSearch: boolean) => View} */
-function listSentence({ total, attention, troubled: [worst] }, isSearch) {
+function listSentence({ total, attention, troubled, items }, isSearch) {
+  const worst = troubled[0] ?? items.find((it) => it.instances === 0);
   const noun = isSearch ? 'matching service' : 'service';
   if (total.count === 0 && !total.isPartial) return `There are no ${noun}s.`;
   const all = `${totalText(total)} ${noun}${total.count === 1 ? '' : 's'}`;
@@ -60,9 +59,12 @@ function listSentence({ total, attention, troubled: [worst] }, isSearch) {
 /** @type {(services: Service[], listing: Listing) => View} */
 function serviceTable(services, { problems }) {
   /** @type {(service: Service) => View} */
-  const state = ({ name, healthy, instances }) =>
-    problemBadges(problems, name)[0] ??
-    (healthy < instances ? badge('idle', `${count(instances - healthy)} not in service`) : badge('ok', 'healthy'));
+  const state = ({ name, healthy, instances }) => {
+    const [problem] = problemBadges(problems, name);
+    if (problem) return problem;
+    if (instances === 0) return badge('idle', 'no instances');
+    return healthy < instances ? badge('idle', `${count(instances - healthy)} not in service`) : badge('ok', 'healthy');
+  };
   /** @type {(service: Service) => import('../ui/text.js').Tone} */
   const tone = ({ name }) => (problemsOf(problems, name).length > 0 ? 'warn' : 'ok');
   return table('Services', services, (it) => it.name, [

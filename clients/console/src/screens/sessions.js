@@ -21,6 +21,7 @@ import {
   name,
   notice,
   objectLink,
+  pairs,
   relativeTime,
   section,
   series,
@@ -31,14 +32,12 @@ import { keyOf } from './claims/state.js';
 import { affectsGraph, emptyGraph, followWaits } from './claims/wait-graph.js';
 import { attachmentTables, lossSentence, readHeldObjects } from './sessions/attachments.js';
 
-/** @typedef {import('../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['SessionBrief']} Brief */
-/** @typedef {import('../ui/dom.js').View} View */
 
 const NAME_ORDER = new Intl.Collator('en-US', { numeric: true });
 
 const list = defineScreen({
-  /** @type {(reader: import('../api/reader.js').Reader, route: import('../router.js').Route) => Promise<import('../ui/listing.js').Listing<Brief>>} */
+  /** @type {(reader: Reader, route: Route) => Promise<import('../ui/listing.js').Listing<Brief>>} */
   load: (reader, route) => loadListing(reader, route, 'sessions', { brief: true }),
 
   dependsOn: (family) => family === 'sessions',
@@ -103,13 +102,13 @@ const detail = defineScreen({
       sessionFacts(session),
       attachmentTables(session, graph.objects, context),
       session.waits.length > 0 && chainSection(graph, [{ session: id }]),
-      metadataSection(session),
+      pairs(session.meta) && section('Metadata', pairs(session.meta)),
       events,
     ];
   },
 });
 
-/** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
+/** @type {(route: Route) => import('../live/visit.js').AnyScreen} */
 export function screenFor(route) {
   return route.path.length === 0 ? list : detail;
 }
@@ -218,18 +217,4 @@ function sessionFacts(session) {
     ['Stalls after', session.stall_after],
     ['Progress', progressText(session)],
   ]);
-}
-
-/** @type {(session: Schemas['Session']) => View} */
-function metadataSection({ meta = {} }) {
-  const entries = Object.entries(meta);
-  return (
-    entries.length > 0 &&
-    section(
-      'Metadata',
-      entries.map(([key, value]) =>
-        h('div', { key }, h('span.muted', null, name(key), ': '), name(String(value), 500)),
-      ),
-    )
-  );
 }

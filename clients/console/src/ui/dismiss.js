@@ -4,9 +4,9 @@ import { may } from '../api/account.js';
 import { confirmAction } from './confirm.js';
 import { h } from './dom.js';
 import { plural } from './format.js';
-import { name } from './text.js';
+import { actionButton } from './result.js';
+import { name, notice } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
 /** @typedef {import('./problems.js').Problem} Problem */
 
 /** Returns nothing if the problem cannot be dismissed, or not by this user. @type {(problem: Problem) => View} */
@@ -14,8 +14,8 @@ export function dismissButton(problem) {
   if (!problem.dismissible || !mayDismiss(problem)) return null;
 
   const subject = problem.subscription ?? problem.name ?? `the unlisted ${problem.family}`;
-  const onclick = () => dismiss(problem, subject);
-  return [' ', h('button', { type: 'button', 'aria-label': `Dismiss the problem of ${subject}`, onclick }, 'Dismiss')];
+  const label = `Dismiss the problem of ${subject}`;
+  return [' ', actionButton('Dismiss', () => dismiss(problem, subject), { 'aria-label': label })];
 }
 
 /** A problem without a name needs the permission on all names. @type {(problem: Problem) => boolean} */
@@ -24,10 +24,12 @@ function mayDismiss({ family = '', name: object = '', subscription }) {
   return may('configure', 'subscriptions', subscription ? `${object}/${subscription}` : '');
 }
 
-/** @type {(problem: Problem, subject: string) => Promise<void>} */
+/** @type {(problem: Problem, subject: string) => Promise<View>} */
 async function dismiss({ family, name: object, subscription, lost }, subject) {
   const params = object === undefined ? { family, unlisted: 'true' } : { family, name: object, subscription };
-  await confirmAction({
+  // The server dismisses nothing if more messages are lost by now. A service loses none.
+  const shown = family === 'services' ? undefined : (lost ?? 0);
+  const outcome = await confirmAction({
     title: ['Dismiss the problem of ', name(subject), '?'],
     detail: h(
       'p',
@@ -37,9 +39,10 @@ async function dismiss({ family, name: object, subscription, lost }, subject) {
     ),
     label: 'Dismiss problem',
     isDestructive: true,
-    requests: () => [{ method: 'POST', path: 'v1/attention/dismiss', params }],
+    requests: () => [{ method: 'POST', path: 'v1/attention/dismiss', params: { ...params, lost: shown } }],
   });
+  if (!outcome) return null;
 
-  // The change stream does not announce a dismissal.
-  dispatchEvent(new Event('outdated'));
+  const [{ deleted }] = /** @type {{ deleted: number }[]} */ (outcome.responses);
+  return !deleted && notice('warn', 'Nothing was dismissed, because more was lost meanwhile or the problem had ended.');
 }

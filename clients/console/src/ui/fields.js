@@ -17,6 +17,9 @@ import { h } from './dom.js';
  * @property {(values: Values) => string | false} [error] Why the value cannot be sent.
  */
 
+/** The attributes of a field whose text must stay exactly as it is typed. */
+export const VERBATIM = { autocapitalize: 'none', autocomplete: 'off', autocorrect: 'off', spellcheck: 'false' };
+
 /** @type {(fields: Field[]) => Values} */
 export function initialValues(fields) {
   return Object.fromEntries(fields.map((it) => [it.name, it.initial ?? it.choices?.[0][0] ?? '']));
@@ -27,7 +30,7 @@ export function shownFields(fields, values) {
   return fields.filter((it) => it.isShown?.(values) ?? true);
 }
 
-/** @type {(field: Field, state: { value: string, isLocked: boolean, hasFocus: boolean }, onchange: (value: string) => void) => import('./dom.js').View} */
+/** @type {(field: Field, state: { value: string, isLocked: boolean, hasFocus: boolean }, onchange: (value: string) => void) => View} */
 export function fieldView(field, { value, isLocked, hasFocus }, onchange) {
   const { name, label, rows, choices, example, isOptional } = field;
   /** @type {(event: { currentTarget: HTMLInputElement }) => void} */

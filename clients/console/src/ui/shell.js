@@ -6,9 +6,8 @@ import { href, hrefWith } from '../router.js';
 import { visibleSections } from '../sections.js';
 import { h } from './dom.js';
 import { duration } from './format.js';
-import { badge, name, notice } from './text.js';
+import { badge, button, name, notice } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
 /** @typedef {import('../live/visit.js').Visit} Visit */
 /**
  * @typedef {object} Connection
@@ -34,6 +33,13 @@ export function shell(visit, connection, { togglePause, signOut }) {
   const isOffline = connection.state === 'offline' && !connection.isPaused;
   const failure = visit.error instanceof ApiError && visit.error.isTemporary ? null : visit.error;
   const isForbidden = failure instanceof ApiError && failure.status === 403;
+  // The data on the screen was loaded for other filters than the address has now.
+  const isSuperseded = visit.loaded !== null && visit.loaded.route !== visit.route;
+  const isLoading = !visit.error && (!visit.loaded || isSuperseded);
+  const closeResult = () => {
+    visit.result = null;
+    visit.redraw();
+  };
   return [
     h('button.skip', { type: 'button', onclick: () => document.querySelector('main')?.focus() }, 'Skip to content'),
     h(
@@ -61,17 +67,22 @@ export function shell(visit, connection, { togglePause, signOut }) {
     ),
     h(
       'main',
-      { tabindex: -1, 'aria-busy': String(!visit.loaded && !visit.error) },
+      { key: 'main', tabindex: -1, class: isSuperseded && 'superseded', 'aria-busy': String(isLoading) },
       h(
         'div.notices',
-        { role: 'alert' },
-        isOffline && !isForbidden ? offlineNotice(visit, connection) : loadNotice(visit),
-        failure && failureNotice(failure, visit),
+        null,
+        h(
+          'div',
+          { role: 'alert' },
+          isOffline && !isForbidden ? offlineNotice(visit, connection) : loadNotice(visit),
+          failure && failureNotice(failure, visit),
+        ),
+        h('div.result', { role: 'status' }, visit.result, visit.result && button('Close', closeResult, 'quiet')),
       ),
       // A page that cannot be loaded again is still useful, unless the user has lost access to it.
       !isForbidden &&
         h('div.screen', { key: href([visit.route.section, ...visit.route.path]) }, screenView(visit, isOffline)),
-      !visit.loaded && !visit.error && h('p.loading', null, 'Loading…'),
+      isLoading && h('p.loading', null, isSuperseded ? 'Searching…' : 'Loading…'),
     ),
   ];
 }

@@ -4,7 +4,6 @@ import { objectHref } from '../router.js';
 import { h, reveal } from './dom.js';
 import { clockTime, duration, elapsed, shorten } from './format.js';
 
-/** @typedef {import('./dom.js').View} View */
 /** @typedef {'ok' | 'warn' | 'bad' | 'idle'} Tone */
 
 /** Control characters, zero-width spaces and byte-order marks, which would make different names look the same. */
@@ -105,6 +104,20 @@ export function facts(entries) {
     null,
     shown.map(([label, value]) => h('div', { key: label }, h('dt', null, label), h('dd', null, value))),
   );
+}
+
+/** Headers or metadata, one per line. @type {(map?: Record<string, unknown> | null) => View} */
+export function pairs(map) {
+  const entries = Object.entries(map ?? {});
+  return (
+    entries.length > 0 &&
+    entries.map(([key, value]) => h('div', { key }, name(key), ': ', name(String(value), Infinity)))
+  );
+}
+
+/** A timestamp as the local time of day. @type {(time: string) => View} */
+export function timeOfDay(time) {
+  return h('time', { datetime: time, title: time }, clockTime(time));
 }
 
 /** The time since a timestamp, such as `12 min`. @type {(time: string) => View} */

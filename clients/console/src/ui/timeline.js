@@ -5,10 +5,9 @@ import { h } from './dom.js';
 import { bytes, clockTime } from './format.js';
 import { scan } from './listing.js';
 import { table } from './table.js';
-import { badge, hint, name, objectLink, ownerLink, prose, section } from './text.js';
+import { badge, hint, name, objectLink, ownerLink, prose, section, timeOfDay } from './text.js';
 
-/** @typedef {import('./dom.js').View} View */
-/** @typedef {import('../api/http.js').Schemas['HistoryEvent']} PastEvent */
+/** @typedef {Schemas['HistoryEvent']} PastEvent */
 /** @typedef {import('./listing.js').Page<PastEvent> & { since?: string | null }} History */
 
 const RECENT_EVENTS = 10;
@@ -32,7 +31,7 @@ const TROUBLE = new Set([
 ]);
 
 /**
- * @param {import('../api/reader.js').Reader} reader
+ * @param {Reader} reader
  * @param {import('../api/http.js').Params} filter The parameters of `/v1/history`, such as `family` and `name`.
  * @param {number} [limit]
  * @returns {Promise<History>}
@@ -70,11 +69,11 @@ export function eventTable(events, showsObjects) {
   const key = (event) =>
     JSON.stringify([event.revision, event.family, objectName(event), event.op, event.item, event.session]);
   return table('Events', events, key, [
-    { label: 'Time', kind: 'tight', cell: ({ time }) => h('time', { datetime: time, title: time }, clockTime(time)) },
+    { label: 'Time', kind: 'tight', cell: ({ time }) => timeOfDay(time) },
     showsObjects && { label: 'Type', kind: 'tight', cell: (event) => event.family },
     showsObjects && { label: 'Object', cell: objectCell },
     { label: 'Event', kind: 'tight', cell: (event) => word(event.op) },
-    { label: 'Details', kind: 'wide', cell: details },
+    { label: 'Details', kind: 'wide', cell: (event) => details(event, showsObjects ? 200 : Infinity) },
     events.some((event) => event.principal) && {
       label: 'Author',
       cell: (event) => event.principal && name(event.principal),
@@ -97,18 +96,20 @@ function word(text) {
   return TROUBLE.has(text) ? badge('warn', label) : label;
 }
 
-/** @type {(event: PastEvent) => View} */
-function details(event) {
+/** @type {(event: PastEvent, reasonLimit: number) => View} */
+function details(event, reasonLimit) {
   const parts = [
-    event.item && name(event.item),
+    event.item &&
+      (event.origin ? h('a', { href: href(['queues', event.name ?? '', event.item]) }, event.item) : name(event.item)),
     // An instance's ID identifies it better than the ID of its session.
     event.family !== 'sessions' && (event.family !== 'services' || event.owner) && ownerLink(event),
     event.status && word(event.status),
     event.cause !== event.op && event.cause && word(event.cause),
-    event.reason && ['“', prose(event.reason, 200), '”'],
+    event.reason && ['“', prose(event.reason, reasonLimit), '”'],
     event.origin?.topic && ['from topic ', name(event.origin.topic), ` #${event.origin.seq}`],
     event.origin?.id && ['formerly ', name(event.origin.id), ' in ', name(event.origin.queue ?? '')],
     event.origin?.group && ['group ', name(event.origin.group)],
+    event.origin?.dedup_id && ['deduplication ID ', name(event.origin.dedup_id)],
     event.token && `${HAS_GENERATIONS.has(event.family) ? 'generation' : 'token'} ${event.token}`,
     typeof event.size === 'number' && bytes(event.size),
   ];

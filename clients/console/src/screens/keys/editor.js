@@ -2,14 +2,15 @@
 
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
+import { VERBATIM } from '../../ui/fields.js';
 import { bytes } from '../../ui/format.js';
 import { hint, name, notice } from '../../ui/text.js';
+import { jsonError, sizeOf } from '../../ui/value.js';
 import { labelOf, toBytes, toText } from './address.js';
 import { textDiff } from './diff-view.js';
-import { sizeOf, textOf } from './entry.js';
+import { textOf } from './entry.js';
 import { fromField, toField } from './line-endings.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./entry.js').Entry} Entry */
 /**
  * @typedef {object} Draft
@@ -17,6 +18,7 @@ import { fromField, toField } from './line-endings.js';
  * @property {string} original The exact value of `base`.
  * @property {string} text The content of the text field.
  * @property {string} contentType Used if the draft creates the key.
+ * @property {string} [comment] The comment of an attempt to save that conflicted.
  */
 
 /** A text field with more than this responds slowly to typing. */
@@ -27,6 +29,8 @@ export const COMMENT_INPUT = {
   maxLength: 512,
   isOptional: true,
 };
+/** The errors with which a write's precondition fails. */
+export const CONFLICTS = ['revision_mismatch', 'already_exists', 'key_not_found'];
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 const CONTENT_TYPES = [TEXT_TYPE, 'application/json', 'application/yaml', 'application/toml', 'application/xml'];
 
@@ -65,7 +69,6 @@ export function valueField(draft, key, redraw) {
     draft.text = currentTarget.value;
     redraw();
   };
-  const typing = { autocapitalize: 'none', autocomplete: 'off', autocorrect: 'off', spellcheck: 'false' };
   const rows = Math.min(Math.max(draft.original.split('\n', 25).length + 2, 10), 24);
   const kept = [
     draft.original.includes('\r') && 'line endings',
@@ -79,7 +82,7 @@ export function valueField(draft, key, redraw) {
       value: draft.text,
       rows,
       oninput,
-      ...typing,
+      ...VERBATIM,
     }),
     kept.length > 0 && hint(`Saving keeps the value's ${kept.join(' and ')}.`),
     draft.text !== '' && jsonWarning(draft, key),
@@ -95,25 +98,14 @@ function jsonWarning({ text, original, contentType }, key) {
   return error && notice('warn', 'This is not valid JSON: ', name(error, 200));
 }
 
-/** @type {(text: string) => string | null} */
-function jsonError(text) {
-  try {
-    JSON.parse(text);
-    return null;
-  } catch (error) {
-    return error instanceof Error ? error.message : String(error);
-  }
-}
-
 /**
  * Shows how the draft differs from `current`, and writes it if the user confirms and the key is still `current`.
  * @param {Uint8Array} key
  * @param {Draft} draft
  * @param {Entry | null} current
- * @param {string[]} [handles] Error codes that close the dialog.
- * @returns {Promise<boolean>} Whether the draft was saved.
+ * @returns {Promise<'saved' | 'conflict' | 'cancelled'>}
  */
-export async function reviewAndSave(key, draft, current, handles) {
+export async function reviewAndSave(key, draft, current) {
   // Encoding replaces any half of a surrogate pair, so the diff shows what will be stored.
   const body = toText(toBytes(fromField(draft.text, draft.original))) ?? '';
   const before = current ? textOf(current) : '';
@@ -137,7 +129,7 @@ export async function reviewAndSave(key, draft, current, handles) {
     ],
     label,
     isDestructive: overwrites,
-    fields: [COMMENT_INPUT],
+    fields: [{ ...COMMENT_INPUT, initial: draft.comment }],
     requests: ({ comment }) => [
       {
         method: 'PUT',
@@ -147,9 +139,12 @@ export async function reviewAndSave(key, draft, current, handles) {
         body,
       },
     ],
-    handles,
+    handles: CONFLICTS,
   });
-  return outcome !== null && !outcome.error;
+  if (!outcome) return 'cancelled';
+
+  draft.comment = outcome.values.comment;
+  return outcome.error ? 'conflict' : 'saved';
 }
 
 /** @type {(base: Entry | null, current: Entry | null) => View} */

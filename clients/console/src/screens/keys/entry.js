@@ -3,12 +3,10 @@
 import { ApiError } from '../../api/http.js';
 import { bytes, count } from '../../ui/format.js';
 import { button, facts, name, objectLink, relativeTime } from '../../ui/text.js';
-import { decodeBase64, decodeText } from '../../ui/value.js';
+import { decodeBase64, decodeText, sizeOf } from '../../ui/value.js';
 import { labelOf, toText } from './address.js';
 
-/** @typedef {import('../../api/http.js').Schemas['Entry']} Entry */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
-/** @typedef {import('../../ui/dom.js').View} View */
+/** @typedef {Schemas['Entry']} Entry */
 
 /** A download has begun long before its data is released. */
 const DOWNLOAD_MS = 60_000;
@@ -41,11 +39,6 @@ export function mayAffect(key, family, changed) {
 /** Returns `null` for a binary value. @type {(entry: Entry) => string | null} */
 export function textOf(entry) {
   return decodeText(decodeBase64(entry.value_base64 ?? ''));
-}
-
-/** @type {(entry: Entry) => number} */
-export function sizeOf({ value_base64: base64 = '' }) {
-  return Math.floor(((base64.length - base64.slice(-2).replace(/[^=]/g, '').length) * 3) / 4);
 }
 
 /** @type {(entry: Entry) => View} */

@@ -2,21 +2,19 @@
 
 import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
-import { bytes, clockTime } from '../../ui/format.js';
+import { bytes } from '../../ui/format.js';
 import { table } from '../../ui/table.js';
-import { hint, name, relativeTime, section } from '../../ui/text.js';
+import { hint, name, relativeTime, section, timeOfDay } from '../../ui/text.js';
 import { historyStart, loadHistory } from '../../ui/timeline.js';
+import { sizeOf } from '../../ui/value.js';
 import { keyHref, toText } from './address.js';
-import { sizeOf } from './entry.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {Pick<Schemas['HistoryEvent'], 'revision' | 'time' | 'op' | 'size' | 'principal' | 'cause'>} Change */
 /** `limits` says what the history cannot show. @typedef {{ changes: Change[], next?: string | null, limits: string }} KeyHistory */
 
 const PAGE_SIZE = 20;
 
-/** @type {(reader: import('../../api/reader.js').Reader, key: Uint8Array, cursor: string | null) => Promise<KeyHistory>} */
+/** @type {(reader: Reader, key: Uint8Array, cursor: string | null) => Promise<KeyHistory>} */
 export async function loadKeyHistory(reader, key, cursor) {
   const text = toText(key);
   if (text !== null) {
@@ -55,7 +53,7 @@ function endedSession({ op, cause }) {
   return op === 'delete' && ['session_expired', 'session_closed', 'broken'].includes(cause ?? '');
 }
 
-/** @type {(key: Uint8Array, history: KeyHistory, route: import('../../router.js').Route, shown?: number) => View} */
+/** @type {(key: Uint8Array, history: KeyHistory, route: Route, shown?: number) => View} */
 export function historySection(key, { changes, next, limits }, route, shown) {
   /** @type {(change: Change) => View} */
   const link = ({ revision }) =>
@@ -72,11 +70,7 @@ export function historySection(key, { changes, next, limits }, route, shown) {
     changes.length > 0 &&
       table('Changes', changes, (it) => `${it.revision} ${it.op}`, [
         { label: 'Revision', kind: 'tight', cell: link },
-        {
-          label: 'Time',
-          kind: 'tight',
-          cell: ({ time }) => h('time', { datetime: time, title: time }, clockTime(time)),
-        },
+        { label: 'Time', kind: 'tight', cell: (it) => timeOfDay(it.time) },
         {
           label: 'Change',
           cell: (it) => (endedSession(it) ? 'deleted with its session' : it.op === 'delete' ? 'deleted' : 'written'),

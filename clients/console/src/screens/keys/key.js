@@ -3,8 +3,9 @@
 import { may } from '../../api/account.js';
 import { defineScreen } from '../../live/visit.js';
 import { h } from '../../ui/dom.js';
+import { actionButton } from '../../ui/result.js';
 import { answer, button, hint, name, notice, objectLink, section } from '../../ui/text.js';
-import { valueBlock } from '../../ui/value.js';
+import { sizeOf, valueBlock } from '../../ui/value.js';
 import { SLASH, folderHref, keyHeading, keyHref, keyOf, labelOf } from './address.js';
 import { deleteKey } from './delete.js';
 import { entryDiff } from './diff-view.js';
@@ -17,10 +18,9 @@ import {
   valueField,
   whyNotEditable,
 } from './editor.js';
-import { downloadButton, entryFacts, mayAffect, readEntry, readPastEntry, sizeOf } from './entry.js';
+import { downloadButton, entryFacts, mayAffect, readEntry, readPastEntry } from './entry.js';
 import { historySection, loadKeyHistory, whenAndWho } from './history.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./editor.js').Draft} Draft */
 /** @typedef {import('./entry.js').Entry} Entry */
 /** @typedef {{ draft: Draft | null }} Local */
@@ -76,7 +76,7 @@ function isOutdated({ base }, current) {
 }
 
 /** @type {(data: Data, context: Context) => View} */
-function reading(data, { route, local, redraw, reload }) {
+function reading(data, { route, local, redraw }) {
   const { key, entry, history, lastDiff, obstacle } = data;
   const edit = () => {
     local.draft = startDraft(entry);
@@ -89,7 +89,9 @@ function reading(data, { route, local, redraw, reload }) {
     keyHeading(key, [
       button('Versions', () => location.assign(keyHref(key, { versions: true }))),
       entry && downloadButton(key, entry),
-      entry && may('write', 'kv', labelOf(key)) && button('Delete', () => deleteKey(key, entry).then(reload), 'danger'),
+      entry &&
+        may('write', 'kv', labelOf(key)) &&
+        actionButton('Delete', () => deleteKey(key, entry), { class: 'danger' }),
       isEditable && button(entry ? 'Edit' : 'Create', edit, 'primary'),
     ]),
     answer(stateSentence(data)),
@@ -131,8 +133,7 @@ function editing({ key, entry, last, conflictDiff }, draft, { local, redraw, rel
   /** @type {(event: SubmitEvent) => Promise<void>} */
   const onsubmit = async (event) => {
     event.preventDefault();
-    if (await reviewAndSave(key, draft, entry, ['revision_mismatch', 'already_exists', 'key_not_found']))
-      local.draft = null;
+    if ((await reviewAndSave(key, draft, entry)) === 'saved') local.draft = null;
     reload();
   };
   const happened = !entry ? 'deleted' : draft.base ? 'changed' : 'created';

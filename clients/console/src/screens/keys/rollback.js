@@ -7,10 +7,8 @@ import { elapsed } from '../../ui/format.js';
 import { hint, name, notice, series } from '../../ui/text.js';
 import { fromWire, labelOf } from './address.js';
 import { entryDiff } from './diff-view.js';
-import { COMMENT_INPUT } from './editor.js';
+import { COMMENT_INPUT, CONFLICTS } from './editor.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {{ key: Uint8Array, prefix?: undefined } | { key?: undefined, prefix: Uint8Array }} Scope */
 /**
  * @typedef {object} Comparison
@@ -19,11 +17,11 @@ import { COMMENT_INPUT } from './editor.js';
  * @property {View} [drawn] The keys of `diff`, which are costly to draw.
  * @property {string[]} [skipped] The keys that a rollback leaves alone.
  */
-/** @typedef {(reader: import('../../api/reader.js').Reader, scope: Scope, revision: number) => Promise<Comparison>} Loader */
+/** @typedef {(reader: Reader, scope: Scope, revision: number, from?: number) => Promise<Comparison>} Loader */
 
 const SHOWN_KEYS = 50;
 
-/** @type {(reader: import('../../api/reader.js').Reader, params: import('../../api/http.js').Params) => Promise<Comparison>} */
+/** @type {(reader: Reader, params: import('../../api/http.js').Params) => Promise<Comparison>} */
 async function compare(reader, params) {
   try {
     return { diff: await reader.get('v1/versions/diff', { ...params, limit: SHOWN_KEYS }) };
@@ -33,9 +31,9 @@ async function compare(reader, params) {
   }
 }
 
-/** Loads what changed at a revision. @type {Loader} */
-export async function loadChange(reader, scope, revision) {
-  const found = await compare(reader, { ...scope, from: Math.max(revision - 1, 0), to: revision });
+/** Loads what changed up to a revision, by default at that revision alone. @type {Loader} */
+export async function loadChange(reader, scope, revision, from = Math.max(revision - 1, 0)) {
+  const found = await compare(reader, { ...scope, from, to: revision });
   return { ...found, drawn: found.diff && drawKeys(found.diff) };
 }
 
@@ -89,12 +87,12 @@ export function comparisonView({ diff, obstacle, drawn, skipped = [] }, ifEmpty)
   ];
 }
 
-/** Returns whether the rollback was applied. @type {(scope: Scope, comparison: Comparison) => Promise<boolean>} */
-export async function confirmRollback(scope, comparison) {
+/** @type {(scope: Scope, comparison: Comparison, initial: string) => Promise<import('../../ui/confirm.js').Outcome | null>} */
+export async function confirmRollback(scope, comparison, initial) {
   const { diff } = comparison;
-  if (!diff) return false;
+  if (!diff) return null;
   const [revision, label] = [diff.to, labelOf(scope.key ?? scope.prefix)];
-  const outcome = await confirmAction({
+  return confirmAction({
     title: ['Roll ', label ? name(label) : 'all keys', ` back to revision ${revision}?`],
     detail: [
       comparisonView({ ...comparison, drawn: drawKeys(diff) }, ''),
@@ -102,7 +100,7 @@ export async function confirmRollback(scope, comparison) {
     ],
     label: 'Roll back',
     isDestructive: true,
-    fields: [{ ...COMMENT_INPUT, label: 'Comment (optional)' }],
+    fields: [{ ...COMMENT_INPUT, label: 'Comment (optional)', initial }],
     requests: ({ comment }) => [
       {
         method: 'POST',
@@ -110,6 +108,6 @@ export async function confirmRollback(scope, comparison) {
         params: { ...scope, revision, if_unchanged_since: diff.from, comment: comment || null },
       },
     ],
+    handles: CONFLICTS,
   });
-  return outcome !== null;
 }

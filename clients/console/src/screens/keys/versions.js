@@ -1,6 +1,7 @@
 // The screen of the versions that a key or a folder keeps: who changed what and why, and the way back.
 //
-// `at=N` shows the change at revision N, and `restore=N` shows what a rollback to revision N would do.
+// `at=N` shows the change at revision N, or with `from=M` all changes since revision M.
+// `restore=N` shows what a rollback to revision N would do.
 
 import { may, scopes } from '../../api/account.js';
 import { ApiError } from '../../api/http.js';
@@ -9,16 +10,14 @@ import { href, hrefWith } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
-import { clockTime, count, plural } from '../../ui/format.js';
+import { count, plural } from '../../ui/format.js';
+import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
-import { answer, button, heading, hint, name, relativeTime, section } from '../../ui/text.js';
+import { answer, heading, hint, name, notice, relativeTime, section, timeOfDay } from '../../ui/text.js';
 import { folderHref, fromWire, keyHref, keyOf, labelOf, parseRevision, prefixOf, toText } from './address.js';
 import { mayAffect } from './entry.js';
 import { comparisonView, confirmRollback, hasRollback, loadChange, loadRollback } from './rollback.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {import('../../router.js').Route} Route */
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./rollback.js').Scope} Scope */
 /**
  * @typedef {object} Data
@@ -32,7 +31,10 @@ import { comparisonView, confirmRollback, hasRollback, loadChange, loadRollback 
 const PAGE_SIZE = 20;
 
 export const versionsScreen = defineScreen({
-  /** @type {(reader: import('../../api/reader.js').Reader, route: Route) => Promise<Data>} */
+  /** The comment of a rollback that conflicted is offered again. */
+  local: () => ({ comment: '' }),
+
+  /** @type {(reader: Reader, route: Route) => Promise<Data>} */
   async load(reader, route) {
     const { params } = route;
     const scope = route.path.length > 0 ? { key: keyOf(route) } : { prefix: prefixOf(route) };
@@ -55,7 +57,8 @@ export const versionsScreen = defineScreen({
     const selected = params.get('restore') ?? params.get('at');
     const revision = selected === null ? page.items.at(0)?.revision : parseRevision(selected);
     if (revision === undefined) return { scope, page };
-    const comparison = await (params.has('restore') ? loadRollback : loadChange)(reader, scope, revision);
+    const from = params.has('from') ? parseRevision(params.get('from') ?? '') : undefined;
+    const comparison = await (params.has('restore') ? loadRollback : loadChange)(reader, scope, revision, from);
     return { scope, page, revision, comparison };
   },
 
@@ -65,7 +68,7 @@ export const versionsScreen = defineScreen({
     return family === 'kv' && (changed === null || changed.startsWith(toText(scope.prefix) ?? ''));
   },
 
-  view(data, { route, reload }) {
+  view(data, { route, local }) {
     const { scope, page } = data;
     const label = labelOf(scope.key ?? scope.prefix);
     /** @type {[string, string][]} */
@@ -81,7 +84,7 @@ export const versionsScreen = defineScreen({
         latest && latest.time && [' The last change was ', relativeTime(latest.time)],
         latest && latest.time && [latest.principal && [' by ', name(latest.principal)], '.'],
       ),
-      route.params.has('restore') ? rollbackSection(data, route, reload) : changeSection(data, route),
+      route.params.has('restore') ? rollbackSection(data, route, local) : changeSection(data, route),
       section(
         'Kept versions',
         page.items.length > 0 ? versionTable(page.items, data, route) : hint('No change has been recorded yet.'),
@@ -113,9 +116,9 @@ function notVersioned(label, policies) {
   ];
 }
 
-/** Returns the address of this screen and page with another selection. @type {(route: Route, selection: { at?: number, restore?: number }) => string} */
-function selecting(route, { at, restore }) {
-  return hrefWith(route, { at, restore, cursor: route.params.get('cursor') });
+/** Returns the address of this screen and page with another selection. @type {(route: Route, selection: { at?: number, from?: number, restore?: number }) => string} */
+function selecting(route, { at, from, restore }) {
+  return hrefWith(route, { at, from, restore, cursor: route.params.get('cursor') });
 }
 
 /** @type {(versions: Schemas['KeyVersion'][], data: Data, route: Route) => View} */
@@ -132,13 +135,15 @@ function versionTable(versions, { scope, revision: selected }, route) {
       },
       revision,
     );
+  /** @type {(version: Schemas['KeyVersion']) => View} */
+  const compareLink = ({ revision }) => {
+    if (selected === undefined || revision === selected) return null;
+    const range = { from: Math.min(revision, selected), at: Math.max(revision, selected) };
+    return h('a', { href: selecting(route, range), onclick: () => scrollTo(0, 0) }, `Compare with ${selected}`);
+  };
   return table('Versions', versions, (it) => `${it.revision} ${it.key ?? it.key_base64}`, [
     { label: 'Revision', kind: 'tight', cell: link },
-    {
-      label: 'Time',
-      kind: 'tight',
-      cell: ({ time }) => (time ? h('time', { datetime: time, title: time }, clockTime(time)) : 'before versioning'),
-    },
+    { label: 'Time', kind: 'tight', cell: ({ time }) => (time ? timeOfDay(time) : 'before versioning') },
     !scope.key && {
       label: 'Key',
       cell: (it) => h('a', { href: keyHref(keyOfVersion(it), { versions: true }) }, name(labelOf(keyOfVersion(it)))),
@@ -146,17 +151,19 @@ function versionTable(versions, { scope, revision: selected }, route) {
     { label: 'Change', cell: describeChange },
     versions.some((it) => it.principal) && { label: 'Author', cell: (it) => it.principal && name(it.principal) },
     { label: 'Comment', kind: 'wide', cell: (it) => it.comment && name(it.comment, 512) },
+    { label: 'Compare', kind: 'tight', cell: compareLink },
   ]);
 }
 
 /** @type {(data: Data, route: Route) => View} */
 function changeSection({ revision, comparison }, route) {
   if (revision === undefined || !comparison) return null;
+  const from = route.params.get('from');
   const link = (/** @type {string} */ text, /** @type {number} */ restore) =>
     h('a', { href: selecting(route, { restore }) }, text);
   return section(
-    `Change at revision ${revision}`,
-    comparisonView(comparison, 'No selected key changed at this revision.'),
+    from ? `Change from revision ${from} to ${revision}` : `Change at revision ${revision}`,
+    comparisonView(comparison, 'No selected key has changed.'),
     hint(
       'Preview a rollback to ',
       comparison.diff && [link('before this change', comparison.diff.from), ' or to '],
@@ -166,23 +173,28 @@ function changeSection({ revision, comparison }, route) {
   );
 }
 
-/** @type {(data: Data, route: Route, reload: () => void) => View} */
-function rollbackSection({ scope, revision, comparison }, route, reload) {
+/** @type {(data: Data, route: Route, local: { comment: string }) => View} */
+function rollbackSection({ scope, revision, comparison }, route, local) {
   if (revision === undefined || !comparison) return null;
   const label = labelOf(scope.key ?? scope.prefix);
   const mayWrite = scope.key
     ? may('write', 'kv', label)
     : scopes('write', 'kv').prefixes.some((it) => label.startsWith(it));
   const rollBack = async () => {
-    if (await confirmRollback(scope, comparison)) location.assign(hrefWith(route, { restore: null }));
-    reload();
+    const outcome = await confirmRollback(scope, comparison, local.comment);
+    if (!outcome) return null;
+
+    local.comment = outcome.error ? outcome.values.comment : '';
+    if (outcome.error) return notice('warn', 'Nothing was rolled back, because a key has changed since the preview.');
+    location.assign(hrefWith(route, { restore: null }));
+    return null;
   };
   return section(
     `Rollback to revision ${revision}`,
     comparisonView(comparison, 'A rollback would change nothing.'),
     hasRollback(comparison) &&
       (mayWrite
-        ? h('div.actions', null, button('Roll back', rollBack, 'danger'))
+        ? h('div.actions', null, actionButton('Roll back', rollBack, { class: 'danger' }))
         : hint('A rollback requires the permission to write these keys.')),
   );
 }

@@ -6,20 +6,27 @@ import { Reader } from '../../api/reader.js';
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
 import { count, plural } from '../../ui/format.js';
+import { actionButton } from '../../ui/result.js';
 import { name, notice, series } from '../../ui/text.js';
+import { valuePreview } from '../../ui/value.js';
 import { isDeadLetterName } from './reads.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['QueueMessage']} Message */
-/** @typedef {import('../../ui/dom.js').View} View */
-/** The result of the last action, and the IDs of the selected messages. @typedef {{ result: View, selected: Set<string> }} ActionState */
-/** @typedef {import('../../live/visit.js').Context<ActionState>} Context */
 
+/** A dialog shows the values of this many messages. */
+const PREVIEWS = 5;
 const SKIP_REASONS = new Map([
   ['not_found', 'is no longer in the dead-letter queue'],
   ['not_ready', 'is not ready in the dead-letter queue'],
   ['no_origin', 'has no original queue'],
 ]);
+
+/** An ID alone does not show that the right message was chosen. @type {(messages: Message[], ...sentence: View[]) => View} */
+function withPreviews(messages, ...sentence) {
+  const previews = messages.slice(0, PREVIEWS).map((it) => h('div.one-line', null, `${it.id} `, valuePreview(it)));
+  const more = messages.length > PREVIEWS && `and ${count(messages.length - PREVIEWS)} more`;
+  return [h('div', null, previews, more), h('p', null, sentence)];
+}
 
 /** @type {(queueName: string, isPausing: boolean) => Promise<View>} */
 export async function setPaused(queueName, isPausing) {
@@ -36,7 +43,18 @@ export async function setPaused(queueName, isPausing) {
   return null;
 }
 
-/** `holder` is the queue that a message is in. @type {(holder: string, message: Message) => boolean} */
+/** The buttons that the user's roles allow. `holder` is the queue that the message is in. @type {(holder: string, message: Message) => View[]} */
+export function messageButtons(holder, message) {
+  const mayWrite = may('write', 'queues', holder);
+  return [
+    mayRetry(holder, message) && actionButton('Retry', () => retry(holder, [message])),
+    mayWrite && message.state === 'delayed' && actionButton('Run now', () => expedite(holder, message)),
+    mayWrite && message.state === 'in_flight' && actionButton('Requeue', () => requeue(holder, message)),
+    may('purge', 'queues', holder) && actionButton('Delete', () => remove(holder, [message]), { class: 'danger' }),
+  ].filter(Boolean);
+}
+
+/** @type {(holder: string, message: Message) => boolean} */
 export function mayRetry(holder, { dead }) {
   return dead !== undefined && may('write', 'queues', holder) && may('write', 'queues', dead.queue);
 }
@@ -56,9 +74,8 @@ export async function retry(holder, letters) {
       letters.length === 1
         ? `Retry the dead letter ${letters[0].id}?`
         : `Retry ${plural(letters.length, 'dead letter')}?`,
-    detail: h(
-      'p',
-      null,
+    detail: withPreviews(
+      letters,
       letters.length === 1 ? 'It returns to ' : 'Each returns to its original queue, ',
       series(origins.map((it) => name(it))),
       ', with a new ID and no failed deliveries.',
@@ -66,27 +83,9 @@ export async function retry(holder, letters) {
     label: 'Retry',
     requests: () => requests,
   });
-  return outcome && retried(outcome.responses);
-}
+  if (!outcome) return null;
 
-/** `queueName` is the original queue, or a dead-letter queue with the usual name. @type {(queueName: string, holder: string, total: number) => Promise<View>} */
-export async function retryAll(queueName, holder, total) {
-  const outcome = await confirmAction({
-    title: ['Retry all dead letters in ', name(holder), '?'],
-    detail: h(
-      'p',
-      null,
-      `It has ${plural(total, 'message')} now. Every dead letter returns to its original queue with a new ID, including those that a search hides and those of other queues that share this dead-letter queue.`,
-    ),
-    label: 'Retry all',
-    requests: () => [{ method: 'POST', path: path`v1/queues/${queueName}/redrive` }],
-  });
-  return outcome && retried(outcome.responses);
-}
-
-/** @type {(responses: unknown[]) => View} */
-function retried(responses) {
-  const results = /** @type {Schemas['QueueCount'][]} */ (responses);
+  const results = /** @type {Schemas['QueueCount'][]} */ (outcome.responses);
   const moved = results.reduce((sum, result) => sum + result.count, 0);
   const skipped = results.flatMap((result) => result.skipped ?? []);
   const reasons = series(skipped.map(({ id, reason }) => `${id} ${SKIP_REASONS.get(reason) ?? `(${reason})`}`));
@@ -98,18 +97,15 @@ function retried(responses) {
   );
 }
 
-/** @type {(holder: string, message: Message) => boolean} */
-export function mayExpedite(holder, { state }) {
-  return state === 'delayed' && may('write', 'queues', holder);
-}
-
-/** Without an ID, all delayed messages run. @type {(holder: string, id?: string) => Promise<View>} */
-export async function expedite(holder, id) {
+/** @type {(holder: string, message: Message) => Promise<View>} */
+async function expedite(holder, message) {
+  const { id } = message;
   const outcome = await confirmAction({
-    title: id ? `Run the message ${id} now?` : ['Run all delayed messages of ', name(holder), ' now?'],
-    detail: id
-      ? 'Its delay or retry backoff ends, and so do those of the messages that it would overtake in its group.'
-      : 'All delays and retry backoffs end, also of messages that were sent for later or that a search hides. Each group keeps its order.',
+    title: `Run the message ${id} now?`,
+    detail: withPreviews(
+      [message],
+      'Its delay or retry backoff ends, and so do those of the messages that it would overtake in its group.',
+    ),
     label: 'Run now',
     requests: () => [{ method: 'POST', path: path`v1/queues/${holder}/expedite`, params: { id } }],
   });
@@ -119,29 +115,20 @@ export async function expedite(holder, id) {
   return notice(result.count > 0 ? 'ok' : 'warn', `Ended the delay of ${plural(result.count, 'message')}.`);
 }
 
-/** @type {(holder: string, message: Message) => boolean} */
-export function mayRequeue(holder, { state }) {
-  return state === 'in_flight' && may('write', 'queues', holder);
-}
-
 /** Ends the delivery that was shown, and no later one. @type {(holder: string, shown: Message) => Promise<View>} */
-export async function requeue(holder, { id, since }) {
+async function requeue(holder, shown) {
+  const { id, since } = shown;
   const ended = notice('warn', `Nothing was requeued, because that delivery of message ${id} has already ended.`);
   /** @type {Message | null} */
-  let current;
-  try {
-    const reader = new Reader(new AbortController().signal, false);
-    current = await reader.find(path`v1/queues/${holder}/messages/${id}`, { with_receipt: true });
-  } catch (error) {
-    if (!(error instanceof ApiError)) throw error;
-    return notice('bad', `Nothing was requeued: ${error.message}`);
-  }
+  const current = await new Reader().find(path`v1/queues/${holder}/messages/${id}`, { with_receipt: true });
   const receipt = current?.since === since && current?.receipt;
   if (!receipt) return ended;
   const outcome = await confirmAction({
     title: `Requeue the message ${id}?`,
-    detail:
+    detail: withPreviews(
+      [shown],
       'It is delivered again at once, and this delivery does not count as failed. Its current consumer can no longer acknowledge it, but is not stopped, so the job may run twice.',
+    ),
     label: 'Requeue',
     requests: () => [
       { method: 'POST', path: path`v1/queues/${holder}/nack`, params: { receipt, count: 'false', delay: '0s' } },
@@ -162,20 +149,22 @@ export async function remove(holder, messages) {
       name(holder),
       '?',
     ],
-    detail: `A deleted message cannot be recovered.${isInFlight ? ' Deleting a message in flight does not stop the consumer that is working on it.' : ''}`,
+    detail: withPreviews(
+      messages,
+      'A deleted message cannot be recovered.',
+      isInFlight && ' Deleting a message in flight does not stop the consumer that is working on it.',
+    ),
     label: 'Delete',
     isDestructive: true,
     requests: () => messages.map(({ id }) => ({ method: 'DELETE', path: path`v1/queues/${holder}/messages/${id}` })),
     handles: ['message_not_found'],
   });
   if (!outcome) return null;
-  const deleted = outcome.responses.length;
-  if (!outcome.error) return notice('ok', `Deleted ${plural(deleted, 'message')}.`);
-  const left = messages.length - deleted - 1;
+
+  const gone = messages.filter((_, index) => outcome.responses[index] instanceof ApiError).map((it) => it.id);
   return notice(
-    'warn',
-    `Deleted ${plural(deleted, 'message')}. Message ${messages[deleted].id} was already gone`,
-    left > 0 && `, so ${plural(left, 'later message was', 'later messages were')} not deleted`,
-    '.',
+    gone.length > 0 ? 'warn' : 'ok',
+    `Deleted ${plural(messages.length - gone.length, 'message')}.`,
+    gone.length > 0 && [' ', series(gone), gone.length === 1 ? ' was' : ' were', ' already gone.'],
   );
 }

@@ -4,14 +4,15 @@ import { may } from '../../api/account.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { bytes, count } from '../../ui/format.js';
-import { perform } from '../../ui/result.js';
+import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
-import { age, badge, button, name, objectLink, ownerLink, prose, relativeTime } from '../../ui/text.js';
+import { age, badge, name, objectLink, ownerLink, prose, relativeTime } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
-import { expedite, mayExpedite, mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
+import { mayRetry, messageButtons, remove, retry } from './actions.js';
 
 /** @typedef {import('./actions.js').Message} Message */
-/** @typedef {import('../../ui/dom.js').View} View */
+/** The IDs of the selected messages. @typedef {{ selected: Set<string> }} Selection */
+/** @typedef {import('../../live/visit.js').Context<Selection>} Context */
 
 /** The reasons that the server gives itself. Any other is a consumer's text. */
 const DEATHS = new Map([
@@ -21,7 +22,7 @@ const DEATHS = new Map([
 ]);
 
 /** The values of `waiting_for`, as they follow "Waiting for". */
-const WAITS = new Map([
+export const WAITS = new Map([
   ['receiver', 'a consumer'],
   ['group', 'an earlier message'],
   ['group_concurrency', "its group's limit"],
@@ -36,6 +37,11 @@ const WAITS = new Map([
 /** The reason for a dead letter, for use in a sentence. @type {(reason: string) => View} */
 export function deathReason(reason) {
   return DEATHS.get(reason) ?? ['“', prose(reason, 200), '”'];
+}
+
+/** @type {(reason: string, limit?: number) => View} */
+export function reasonText(reason, limit) {
+  return DEATHS.get(reason) ?? prose(reason, limit);
 }
 
 /** @type {(queueName: string, id: string) => View} */
@@ -57,12 +63,14 @@ function stateCell(message) {
  * @param {string} label
  * @param {string} holder The queue that the messages are in.
  * @param {Message[]} messages
- * @param {import('./actions.js').Context} context
- * @param {View} [moreButtons]
+ * @param {Context} context
+ * @param {View[]} bulkButtons The buttons that act on all messages that match the filter.
  * @returns {View}
  */
-export function messageTable(label, holder, messages, context, moreButtons) {
+export function messageTable(label, holder, messages, context, bulkButtons) {
   const { selected } = context.local;
+  // They cannot select by ID, so they would reach beyond that filter.
+  const moreButtons = context.route.params.has('id') ? [] : bulkButtons;
   const [mayDelete, hasRetry] = [may('purge', 'queues', holder), messages.some((it) => mayRetry(holder, it))];
   const isSelectable = mayDelete || hasRetry;
   // Only what the user can see counts as selected.
@@ -78,26 +86,15 @@ export function messageTable(label, holder, messages, context, moreButtons) {
     return h('input', { type: 'checkbox', checked, 'aria-label': text, onchange });
   };
   /** @type {(text: string, action: typeof retry, isEnabled: boolean) => View} */
-  const bulkButton = (text, action, isEnabled) =>
-    h(
-      'button',
-      { key: text, type: 'button', disabled: !isEnabled, onclick: () => perform(context, action(holder, chosen)) },
-      text,
-    );
-  /** @type {(message: Message) => View} */
-  const rowButtons = (message) => [
-    mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message]))),
-    mayExpedite(holder, message) && button('Run now', () => perform(context, expedite(holder, message.id))),
-    mayRequeue(holder, message) && button('Requeue', () => perform(context, requeue(holder, message))),
-    mayDelete && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
-  ];
+  const selectionButton = (text, action, isEnabled) =>
+    actionButton(text, () => action(holder, chosen), { disabled: !isEnabled });
 
   const areDead = messages.every((it) => it.dead);
   const some = (/** @type {(message: Message) => unknown} */ test) => messages.some(test);
   const groupOf = (/** @type {Message} */ it) => it.group ?? it.dead?.group;
   const itemOf = (/** @type {Message} */ it) => it.name ?? it.dead?.name;
   return [
-    (isSelectable || moreButtons) &&
+    (isSelectable || moreButtons.some(Boolean)) &&
       h(
         'div.selection.actions',
         null,
@@ -109,8 +106,8 @@ export function messageTable(label, holder, messages, context, moreButtons) {
             chosen.length > 0 ? `${count(chosen.length)} selected` : 'Select all shown',
           ),
         hasRetry &&
-          bulkButton('Retry selected', retry, chosen.length > 0 && chosen.every((it) => mayRetry(holder, it))),
-        mayDelete && bulkButton('Delete selected', remove, chosen.length > 0),
+          selectionButton('Retry selected', retry, chosen.length > 0 && chosen.every((it) => mayRetry(holder, it))),
+        mayDelete && selectionButton('Delete selected', remove, chosen.length > 0),
         moreButtons,
       ),
     table(label, messages, (it) => it.id, [
@@ -135,7 +132,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
       some(groupOf) && { label: 'Group', cell: (it) => groupOf(it) && name(groupOf(it) ?? '', 40) },
       some((it) => it.dead ?? it.reason) && {
         label: areDead ? 'Reason' : 'Last failure',
-        cell: ({ dead, reason }) => (dead ? (DEATHS.get(dead.reason) ?? prose(dead.reason)) : reason && prose(reason)),
+        cell: ({ dead, reason }) => reasonText(dead?.reason ?? reason ?? ''),
       },
       {
         label: 'Value',
@@ -149,10 +146,10 @@ export function messageTable(label, holder, messages, context, moreButtons) {
       some((it) => it.priority) && { label: 'Priority', kind: 'number', cell: (it) => it.priority ?? 0 },
       { label: 'Deliveries', kind: 'number', cell: (it) => count((it.dead ?? it).deliveries) },
       { label: areDead ? 'Dead for' : 'Age', kind: 'number', cell: (it) => age(it.sent) },
-      (isSelectable || some((it) => mayRequeue(holder, it) || mayExpedite(holder, it))) && {
+      some((it) => messageButtons(holder, it).length) && {
         label: 'Actions',
         kind: 'actions',
-        cell: rowButtons,
+        cell: (it) => messageButtons(holder, it),
       },
     ]),
   ];

@@ -3,27 +3,21 @@
 import { may } from '../../api/account.js';
 import { defineScreen } from '../../live/visit.js';
 import { href } from '../../router.js';
-import { h } from '../../ui/dom.js';
 import { bytes, count } from '../../ui/format.js';
-import { perform, resultView } from '../../ui/result.js';
-import { answer, button, facts, heading, name, objectLink, prose, relativeTime, section } from '../../ui/text.js';
+import { answer, facts, heading, name, objectLink, pairs, relativeTime, section } from '../../ui/text.js';
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { valueBlock } from '../../ui/value.js';
-import { expedite, mayExpedite, mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
+import { messageButtons } from './actions.js';
 import { explainAbsence, explainDeadLetter, explainMessage, loadAhead } from './explanation.js';
-import { messageLink } from './message-table.js';
+import { messageLink, reasonText } from './message-table.js';
 import { findMessages, hasReadableDeadLetters, mayAffect, readQueue } from './reads.js';
 
 /** @typedef {import('./actions.js').Message} Message */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** No more of a value is drawn. */
 const VALUE_BYTES = 64 * 1024;
 
 export const messageScreen = defineScreen({
-  /** @type {() => import('./actions.js').ActionState} */
-  local: () => ({ result: null, selected: new Set() }),
-
   async load(reader, { path: [queueName, id] }) {
     const lookup = { id, limit: 1, preview: VALUE_BYTES };
     // The reads follow the way that a message takes, so one that moves meanwhile is still found.
@@ -48,29 +42,25 @@ export const messageScreen = defineScreen({
 
   dependsOn: (family, changed, _, state) => mayAffect(state, family, changed),
 
-  view(data, context) {
+  view(data) {
     const { queueName, queue, deadName, id, message, holder, isSearched, ahead, history, filter } = data;
-    const actions = message && [
-      mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message])), 'primary'),
-      mayExpedite(holder, message) && button('Run now', () => perform(context, expedite(holder, message.id))),
-      mayRequeue(holder, message) && button('Requeue', () => perform(context, requeue(holder, message))),
-      may('purge', 'queues', holder) && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
-    ];
+    const failure = message?.reason ?? message?.dead?.reason;
     return [
       heading(`Message ${id}`, {
         parents: [
           ['Queues', href(['queues'])],
           [queueName, href(['queues', queueName])],
         ],
-        actions,
+        actions: message && messageButtons(holder, message),
       }),
       answer(
         message?.dead && [explainDeadLetter(message, message.dead), ' '],
         message && isLive(message) && holder === queueName && queue && explainMessage(message, queue, ahead),
         !message && explainAbsence(history.items, deadName === null ? null : { name: deadName, isSearched }),
       ),
-      resultView(context.local),
-      message && [messageFacts(message, holder, queue?.config.max_deliveries), section('Value', valueBlock(message))],
+      message && messageFacts(message, holder, queue?.config.max_deliveries),
+      failure && section('Last failure', reasonText(failure, Infinity)),
+      message && section('Value', valueBlock(message)),
       recentEvents(history, filter),
     ];
   },
@@ -83,27 +73,23 @@ function isLive({ dead, state }) {
 
 /** @type {(message: Message, holder: string, maxDeliveries?: number) => View} */
 function messageFacts(message, holder, maxDeliveries) {
-  const { dead, reason, expires } = message;
+  const { dead, expires } = message;
   const { sent, group, priority, deliveries, name: item } = dead ?? message;
-  const headers = Object.entries(message.headers ?? {});
   return facts([
     ['Sent', relativeTime(sent)],
     ['Deliveries', count(deliveries) + (!dead && maxDeliveries ? ` of ${maxDeliveries}` : '')],
     ['Original ID', dead && [dead.id, ' in ', objectLink('queues', dead.queue)]],
     ['Dead letter', dead && [messageLink(holder, message.id), ' in ', objectLink('queues', holder)]],
     ['Topic', message.topic && objectLink('topics', message.topic)],
-    ['Deduplication ID', message.dedup_id && name(message.dedup_id)],
-    ['Group', group && name(group)],
-    ['Item', item && name(item)],
+    ['Deduplication ID', message.dedup_id && name(message.dedup_id, Infinity)],
+    ['Trace context', message.traceparent && name(message.traceparent)],
+    ['Group', group && name(group, Infinity)],
+    ['Item', item && name(item, Infinity)],
     ['Priority', priority],
     ['Generation', message.generation],
     ['Expires', expires && relativeTime(expires)],
-    ['Last failure', reason && prose(reason, 1000)],
     ['Size', bytes(message.value_size ?? 0)],
     ['Content type', message.content_type && name(message.content_type)],
-    [
-      'Headers',
-      headers.length > 0 && headers.map(([key, value]) => h('div', { key }, name(key), ': ', name(value, 200))),
-    ],
+    ['Headers', pairs(message.headers)],
   ]);
 }

@@ -8,9 +8,7 @@ import { plural } from '../../ui/format.js';
 import { name, notice } from '../../ui/text.js';
 import { fillingSentence } from './diagnosis.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
-
-/** @type {(queueName: string, barrier: Schemas['QueueBarrier'], filling: Schemas['QueueFilling']) => Promise<import('../../ui/dom.js').View>} */
+/** @type {(queueName: string, barrier: Schemas['QueueBarrier'], filling: Schemas['QueueFilling']) => Promise<View>} */
 export async function release(queueName, barrier, filling) {
   const outcome = await confirmAction({
     title: [`Release generation ${filling.generation} of `, name(queueName), ' now?'],
@@ -29,7 +27,7 @@ export async function release(queueName, barrier, filling) {
     // The request cannot name a generation, and the dialog may have been open for long.
     async obstacle() {
       /** @type {Schemas['Queue'] | null} */
-      const queue = await new Reader(new AbortController().signal, false).find(path`v1/queues/${queueName}`);
+      const queue = await new Reader().find(path`v1/queues/${queueName}`);
       const isSame = queue?.filling?.generation === filling.generation && queue.filling.since === filling.since;
       return !isSame && `Generation ${filling.generation} has ended meanwhile.`;
     },

@@ -9,14 +9,13 @@ import { h } from '../../ui/dom.js';
 import { clockTime, count, duration } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
-import { answer, facts, heading, hint, name, section } from '../../ui/text.js';
+import { answer, facts, heading, hint, name, prose, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
 import { actionButtons } from './actions.js';
 import { createRequest } from './list.js';
 import { dueTime, runBadge, statusSentence, target, timing } from './status.js';
 
 /** @typedef {import('./status.js').Schedule} Schedule */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 export const scheduleScreen = defineScreen({
   async load(reader, { path: [scheduleName] }) {
@@ -31,11 +30,11 @@ export const scheduleScreen = defineScreen({
   dependsOn: (family, changed, route, { schedule }) =>
     family === 'schedules' && (changed === null || changed === (schedule?.name ?? route.path[0])),
 
-  view({ schedule, problems }, { route, reload }) {
+  view({ schedule, problems }, { route }) {
     const [scheduleName] = route.path;
     const title = heading(scheduleName, {
       parents: [['Schedules', href(['schedules'])]],
-      actions: schedule && actionButtons(schedule, reload),
+      actions: schedule && actionButtons(schedule),
     });
     if (!schedule) {
       const create = may('configure', 'schedules', scheduleName) && empty('Create it:', createRequest(scheduleName));
@@ -94,7 +93,7 @@ function runTable({ runs, config: { queue } }) {
 function runDetails({ state, attempts, worker, reason }) {
   return [
     attempts ? [`Attempt ${count(attempts)}`, worker && [' on ', name(worker)], '. '] : null,
-    reason && [state === 'failed' || state === 'missed' ? 'Reason: ' : 'Last failure: ', name(reason, 200)],
+    reason && [state === 'failed' || state === 'missed' ? 'Reason: ' : 'Last failure: ', prose(reason, Infinity)],
   ];
 }
 

@@ -4,9 +4,9 @@ import { may } from '../../api/account.js';
 import { path } from '../../api/http.js';
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
+import { actionButton } from '../../ui/result.js';
 import { name, notice } from '../../ui/text.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./picking.js').Instance} Instance */
 /** @typedef {import('./picking.js').Pool} Pool */
 /** Resolves to a notice of what happened, or to `null` if nothing did. @typedef {(pool: Pool, instance: Instance) => Promise<View>} Action */
@@ -14,25 +14,42 @@ import { name, notice } from '../../ui/text.js';
 const MAX_WEIGHT = 1000;
 const LASTS = 'This survives its renewals, health checks and expiry, and ends when it is deregistered or drained.';
 
-/** Returns nothing if the user may not change the instance, or it is draining. @type {(pool: Pool, instance: Instance, context: import('../../live/visit.js').Context<import('./drain.js').Local>) => View} */
-export function overrideButtons(pool, instance, { local, reload }) {
+/** Returns nothing if the user may not change the instance, or it is draining. @type {(pool: Pool, instance: Instance) => View} */
+export function overrideButtons(pool, instance) {
   if (instance.status === 'draining' || !may('write', 'services', pool.service.name)) return null;
 
   /** @type {(text: string, label: string, action: Action) => View} */
-  const button = (text, label, action) => {
-    /** @type {() => Promise<void>} */
-    const onclick = async () => {
-      local.result = await action(pool, instance);
-      reload();
-    };
-    return [h('button', { type: 'button', 'aria-label': label, onclick }, text), ' '];
-  };
+  const button = (text, label, action) => actionButton(text, () => action(pool, instance), { 'aria-label': label });
 
   const { id, status } = instance;
   return [
     status === 'maintenance' ? button('Enable', `Enable ${id}`, enable) : button('Disable', `Disable ${id}`, disable),
     button('Weight', `Change the weight of ${id}`, changeWeight),
   ];
+}
+
+/** The buttons that end the overrides of an instance that is gone. @type {(pool: Pool, instance: Instance) => View} */
+export function keptButtons({ service }, { id, own_status: ownStatus, own_weight: ownWeight }) {
+  /** @type {(label: string, override: string) => View} */
+  const button = (label, override) => {
+    const end = async () => {
+      const outcome = await confirmAction({
+        title: [`End the kept ${override} of `, name(id), '?'],
+        detail: 'The instance is gone. The override will no longer apply when its ID registers again.',
+        label: 'End override',
+        requests: () => [{ method: 'DELETE', path: path`v1/services/${service.name}/instances/${id}/${override}` }],
+      });
+      return outcome && notice('ok', `You ended the kept ${override} of `, name(id), '.');
+    };
+    return actionButton(label, end, { 'aria-label': `${label} ${id}` });
+  };
+
+  return (
+    may('write', 'services', service.name) && [
+      ownStatus && button('Enable', 'maintenance'),
+      ownWeight !== undefined && button('Reset weight', 'weight'),
+    ]
+  );
 }
 
 /** @type {Action} */
@@ -63,17 +80,12 @@ async function disable({ service, picked }, instance) {
 /** @type {Action} */
 async function enable({ service }, { id, own_status: ownStatus }) {
   const outcome = await confirmAction({
-    title: ['Put the instance ', name(id), ' back into rotation?'],
-    detail: h(
-      'p',
-      null,
-      'It is picked again while it is healthy.',
-      ownStatus && ` It reports the status ${ownStatus}.`,
-    ),
+    title: ['Enable the instance ', name(id), '?'],
+    detail: `It is picked again while it is healthy. It reports the status ${ownStatus}.`,
     label: 'Enable instance',
     requests: () => [{ method: 'DELETE', path: path`v1/services/${service.name}/instances/${id}/maintenance` }],
   });
-  return outcome && notice('ok', 'You put ', name(id), ' back into rotation.');
+  return outcome && notice('ok', 'You enabled ', name(id), '.');
 }
 
 /** @type {Action} */

@@ -19,6 +19,7 @@ import {
   name,
   notice,
   objectLink,
+  pairs,
   relativeTime,
   section,
   series,
@@ -26,13 +27,12 @@ import {
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { firstRows } from '../claims/rows.js';
 import { drainButton } from './drain.js';
-import { overrideButtons } from './overrides.js';
+import { keptButtons, overrideButtons } from './overrides.js';
 import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges } from './picking.js';
 
-/** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./picking.js').Instance} Instance */
 /** @typedef {import('./picking.js').Pool} Pool */
-/** @typedef {import('./drain.js').Local} Local */
+/** @typedef {import('../claims/rows.js').RowLimits} Local */
 /** @typedef {import('../../live/visit.js').Context<Local>} Context */
 /** @typedef {{ filter: { family: string, name: string, item?: string }, pool: Pool | null, history: import('../../ui/timeline.js').History, problems: import('../../ui/problems.js').Problems }} Data */
 
@@ -43,11 +43,11 @@ const SHARE_HINT =
 
 /** @type {Omit<import('../../live/visit.js').Screen<Data, Local>, 'view'>} */
 const loading = {
-  local: () => ({ rowLimits: {}, result: null }),
+  local: () => ({ rowLimits: {} }),
 
   async load(reader, { path: [serviceName = '', item] }) {
     const filter = { family: 'services', name: serviceName, ...(item && { item }) };
-    /** @type {[import('../../api/http.js').Schemas['ServiceInstances'] | null, Data['history'], Data['problems']]} */
+    /** @type {[Schemas['ServiceInstances'] | null, Data['history'], Data['problems']]} */
     const [service, history, problems] = await Promise.all([
       reader.find(path`v1/services/${serviceName}`),
       loadHistory(reader, { ...filter, op: SHOWN_EVENTS }),
@@ -65,7 +65,6 @@ export const serviceScreen = defineScreen({
     heading(filter.name, { parents: [['Services', href(['services'])]] }),
     answer(pool?.service.items.length ? serviceSentence(pool) : [name(filter.name), ' has no instances.']),
     problemPanel(problems),
-    h('div', { role: 'status' }, context.local.result),
     pool && [scopeNotice(pool), serviceFacts(pool)],
     pool?.service.items.length ? instancesSection(pool, context) : registration(filter.name),
     pool && keptSection(pool, context),
@@ -83,12 +82,12 @@ export const instanceScreen = defineScreen({
       [filter.name, href(['services', filter.name])],
     ];
     return [
-      heading(filter.item ?? '', { parents, actions: pool && instance && instanceButtons(pool, instance, context) }),
+      heading(filter.item ?? '', { parents, actions: pool && instance && instanceButtons(pool, instance) }),
       answer(
         pool && instance ? instanceSentence(pool, instance, name(instance.id)) : 'This instance is not registered.',
       ),
-      h('div', { role: 'status' }, context.local.result),
       pool && instance && [scopeNotice(pool), instanceFacts(pool, instance), hint(SHARE_HINT)],
+      pool && keptSection(pool, context, filter.item),
       recentEvents(history, filter),
     ];
   },
@@ -105,9 +104,9 @@ export function registration(service) {
   return empty('This command registers an instance for five minutes:', request);
 }
 
-/** @type {(pool: Pool, instance: Instance, context: Context) => View} */
-function instanceButtons(pool, instance, context) {
-  return [overrideButtons(pool, instance, context), drainButton(pool, instance, context)];
+/** @type {(pool: Pool, instance: Instance) => View} */
+function instanceButtons(pool, instance) {
+  return [overrideButtons(pool, instance), drainButton(pool, instance)];
 }
 
 /** @type {(pool: Pool, instance: Instance) => View} */
@@ -204,7 +203,7 @@ function instancesSection(pool, context) {
       ]),
     ),
     rows.length > 0
-      ? firstRows('instances', rows, context, (shown) => instanceTable(pool, shown, context))
+      ? firstRows('instances', rows, context, (shown) => instanceTable(pool, shown))
       : hint('Nothing matches.'),
     hint(SHARE_HINT),
     permanent > 0 &&
@@ -214,19 +213,19 @@ function instancesSection(pool, context) {
   );
 }
 
-/** @type {(pool: Pool, context: Context) => View} */
-function keptSection(pool, context) {
-  const kept = pool.service.kept_overrides ?? [];
+/** @type {(pool: Pool, context: Context, onlyId?: string) => View} */
+function keptSection(pool, context, onlyId) {
+  const kept = pool.service.kept_overrides?.filter((it) => it.id === (onlyId ?? it.id)) ?? [];
   if (kept.length === 0) return null;
 
   /** @type {(instances: Instance[]) => View} */
   const keptTable = (instances) =>
     table('Kept overrides', instances, (it) => it.id, [
-      { label: 'Instance', cell: (it) => name(it.id) },
+      { label: 'Instance', cell: (it) => instanceLink(pool, it) },
       { label: 'Disabled', kind: 'wide', cell: (it) => it.own_status && ['yes ', it.note && name(it.note, 256)] },
       { label: 'Weight', kind: 'number', cell: (it) => it.own_weight !== undefined && count(it.weight) },
       { label: 'Gone', cell: (it) => it.lost && relativeTime(it.lost) },
-      { label: 'Actions', kind: 'actions', cell: (it) => overrideButtons(pool, it, context) },
+      { label: 'Actions', kind: 'actions', cell: (it) => keptButtons(pool, it) },
     ]);
   return section(
     'Kept overrides',
@@ -235,8 +234,8 @@ function keptSection(pool, context) {
   );
 }
 
-/** @type {(pool: Pool, instances: Instance[], context: Context) => View} */
-function instanceTable(pool, instances, context) {
+/** @type {(pool: Pool, instances: Instance[]) => View} */
+function instanceTable(pool, instances) {
   /** @type {(instance: Instance) => View} */
   const picking = (instance) => {
     const { verdict, reasons } = explain(pool, instance);
@@ -258,17 +257,13 @@ function instanceTable(pool, instances, context) {
     },
     { label: 'Weight', kind: 'number', cell: (it) => count(it.weight) },
     { label: 'Share by weight', kind: 'number', cell: (it) => pool.picked.has(it) && percent(shareOf(pool, it)) },
-    { label: 'Actions', kind: 'actions', cell: (it) => instanceButtons(pool, it, context) },
+    { label: 'Actions', kind: 'actions', cell: (it) => instanceButtons(pool, it) },
   ]);
 }
 
 /** @type {(pool: Pool, instance: Instance) => View} */
 function instanceFacts(pool, instance) {
   const { session, ttl, zone, version, scheme, up_since: upSince } = instance;
-  /** @type {(map: Record<string, string | number> | undefined) => View} */
-  const pairs = (map = {}) =>
-    Object.keys(map).length > 0 &&
-    Object.entries(map).map(([key, value]) => h('div', { key }, name(key), ': ', name(String(value), 200)));
   const share = shareOf(pool, instance);
   return facts([
     ['Status', statusBadges(instance)],

@@ -9,11 +9,9 @@ import { h } from '../../ui/dom.js';
 import { parseClockTime } from '../../ui/format.js';
 import { name, notice } from '../../ui/text.js';
 import { isPattern } from './patterns.js';
-import { lagText } from './subscriptions.js';
+import { lagText } from './state.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['Subscription']} Subscription */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /** @type {[string, string][]} */
 const POSITIONS = [

@@ -8,26 +8,15 @@ import { activityCharts } from '../../ui/activity/charts.js';
 import { Recording } from '../../ui/activity/recording.js';
 import { count, plural } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
-import { perform, resultView } from '../../ui/result.js';
-import {
-  answer,
-  button,
-  facts,
-  heading,
-  hint,
-  name,
-  objectLink,
-  ownerLink,
-  relativeTime,
-  section,
-} from '../../ui/text.js';
+import { actionButton } from '../../ui/result.js';
+import { answer, facts, heading, hint, name, objectLink, ownerLink, relativeTime, section } from '../../ui/text.js';
 import { maySeek, seek } from './actions.js';
-import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
+import { mayAffectQueue, withQueues } from './forwarding.js';
 import { covers } from './patterns.js';
-import { countedLag, deadLetterLink, lagSentence, stateBadges } from './subscriptions.js';
+import { stateBadges, stateSentence } from './state.js';
+import { countedLag, deadLetterLink } from './subscriptions.js';
 
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 const FIGURES = /** @type {const} */ ({
   levels: [
@@ -47,8 +36,7 @@ const FORWARDING_FIGURES = /** @type {const} */ ({
 });
 
 export const subscriptionScreen = defineScreen({
-  /** @type {() => { result: View, recording: Recording }} */
-  local: () => ({ result: null, recording: new Recording() }),
+  local: () => ({ recording: new Recording() }),
 
   async load(reader, { path: [topic, , subscriptionName] }, local) {
     /** @type {[Subscription | null, import('../../ui/problems.js').Problems]} */
@@ -61,7 +49,8 @@ export const subscriptionScreen = defineScreen({
     const [subscription] = own ? await withQueues(reader, [own]) : [null];
 
     if (!reader.stale) local.recording.add(readingOf(subscription));
-    return { topic, subscriptionName, subscription, problems };
+    const items = problems.items.filter((it) => (subscriptionOf(it) ?? subscriptionName) === subscriptionName);
+    return { topic, subscriptionName, subscription, problems: { ...problems, items, total: items.length } };
   },
 
   dependsOn: (family, changed, _, { topic, subscription }) =>
@@ -69,8 +58,7 @@ export const subscriptionScreen = defineScreen({
       ? changed === null || covers(topic, changed)
       : subscription !== null && mayAffectQueue(subscription, family, changed),
 
-  view({ topic, subscriptionName, subscription, problems }, context) {
-    const { local, freshness, redraw } = context;
+  view({ topic, subscriptionName, subscription, problems }, { local, freshness, redraw }) {
     local.recording.tick(freshness, steadyNow());
 
     const title = heading(subscriptionName, {
@@ -79,7 +67,7 @@ export const subscriptionScreen = defineScreen({
         [topic, href(['topics', topic])],
       ],
       actions:
-        subscription && maySeek(subscription) && button('Seek', () => perform(context, seek(subscription)), 'danger'),
+        subscription && maySeek(subscription) && actionButton('Seek', () => seek(subscription), { class: 'danger' }),
     });
     if (!subscription) return [title, answer('This subscription does not exist.')];
 
@@ -87,7 +75,6 @@ export const subscriptionScreen = defineScreen({
       title,
       answer(sentence(subscription)),
       problemPanel(problems),
-      resultView(local),
       totals(subscription),
       activityCharts(local.recording, subscription.forward_to ? FORWARDING_FIGURES : FIGURES, redraw),
       subscription.lag_is_more && hint('The lag was not counted to its end, so the plot shows a lower bound.'),
@@ -95,6 +82,11 @@ export const subscriptionScreen = defineScreen({
     ];
   },
 });
+
+/** Some problems name their subscription only in their message. @type {(problem: import('../../ui/problems.js').Problem) => string | undefined} */
+function subscriptionOf({ subscription, message }) {
+  return subscription ?? /subscription,? `([^`]*)`/.exec(message)?.[1];
+}
 
 /** @type {(subscription: Subscription | null) => import('../../ui/activity/rates.js').Reading} */
 function readingOf(subscription) {
@@ -109,26 +101,22 @@ function readingOf(subscription) {
 function sentence(subscription) {
   const unfinished = subscription.in_flight + subscription.returned;
   return [
-    subscription.lag > 0 || subscription.lag_is_more
-      ? lagSentence(subscription, false)
-      : [name(subscription.name), hasUnknownQueue(subscription) ? ' has forwarded all messages.' : ' is not behind.'],
+    stateSentence(subscription, subscription.topic),
     subscription.held_back === 'permission_denied' &&
       ' The roles that set up its forwarding may no longer read the topics or write the queue. Grant that access, or set the subscription again with credentials that have it.',
     unfinished > 0 && ` ${plural(unfinished, 'delivered message is', 'delivered messages are')} not yet acknowledged.`,
-    subscription.target && subscription.dead > 0 && ` Its queue has ${plural(subscription.dead, 'dead letter')}.`,
   ];
 }
 
 /** @type {(subscription: Subscription) => View} */
 function totals(subscription) {
-  const { forward_to: queue, delivered, acked, dead, gaps, last_read: lastRead, consumer } = subscription;
+  const { forward_to: queue, delivered, acked, gaps, last_read: lastRead, consumer } = subscription;
   return facts([
-    ['State', stateBadges(subscription)],
+    ['State', stateBadges(subscription, subscription.topic)],
     ['Forwards to', queue && objectLink('queues', queue)],
     [queue ? 'Forwarded' : 'Delivered', count(delivered)],
     ['Acknowledged', !queue && count(acked)],
-    ['Dead letters', dead > 0 && deadLetterLink(subscription)],
-    ['Lost messages', subscription.lost && count(subscription.lost)],
+    ['Dead letters', deadLetterLink(subscription) || null],
     ['Gaps', gaps > 0 && count(gaps)],
     ['Last read', !queue && (lastRead ? relativeTime(lastRead) : 'never')],
     ['Consumer', ownerLink({ session: consumer })],

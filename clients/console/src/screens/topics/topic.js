@@ -7,32 +7,19 @@ import { href } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
-import { bytes, count, plural } from '../../ui/format.js';
+import { bytes, count } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
-import { perform, resultView } from '../../ui/result.js';
+import { actionButton } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
-import {
-  answer,
-  button,
-  facts,
-  heading,
-  hint,
-  name,
-  objectLink,
-  relativeTime,
-  section,
-  series,
-} from '../../ui/text.js';
+import { answer, facts, heading, hint, name, objectLink, prose, relativeTime, section, series } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
 import { publish, publishRequest } from './actions.js';
-import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
+import { mayAffectQueue, withQueues } from './forwarding.js';
 import { covers, isPattern, mayReadAll, patternsOf } from './patterns.js';
-import { byLag, lagSentence, subscriptionTable, subscriptionsOf } from './subscriptions.js';
+import { isCaughtUp, stateSentence, worstFirst } from './state.js';
+import { subscriptionTable, subscriptionsOf } from './subscriptions.js';
 
-/** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('./forwarding.js').Subscription} Subscription */
-/** @typedef {import('../../api/reader.js').Reader} Reader */
-/** @typedef {import('../../ui/dom.js').View} View */
 
 /**
  * @typedef {object} Consumers
@@ -49,9 +36,6 @@ const LISTED_PATTERNS = 10;
 const NEWEST = { messages: 20, bytes: 256 * 1024 };
 
 export const topicScreen = defineScreen({
-  /** @type {() => { result: View }} */
-  local: () => ({ result: null }),
-
   async load(reader, { path: [topicName = ''], params }) {
     /** @type {[Schemas['Topic'] | null, Consumers, import('../../ui/problems.js').Problems]} */
     const [topic, consumers, problems] = await Promise.all([
@@ -69,12 +53,11 @@ export const topicScreen = defineScreen({
         [topicName, ...consumers.patterns].some((it) => covers(it, changed))
       : consumers.items.some((it) => mayAffectQueue(it, family, changed)),
 
-  view({ topicName, topic, consumers, problems, messages }, context) {
-    const { route, local } = context;
+  view({ topicName, topic, consumers, problems, messages }, { route }) {
     const mayPublish = !isPattern(topicName) && may('write', 'topics', topicName);
     const title = heading(topicName, {
       parents: [['Topics', href(['topics'])]],
-      actions: mayPublish && button('Publish message', () => perform(context, publish(topicName))),
+      actions: mayPublish && actionButton('Publish message', () => publish(topicName)),
     });
     const hasDeadLetters = messages.some((it) => it.dead);
     const subscriptions = section(
@@ -87,7 +70,9 @@ export const topicScreen = defineScreen({
           }),
       pager(route, consumers.next),
       consumers.items.some((it) => it.target) &&
-        hint('The figures of a forwarding subscription include its whole queue.'),
+        hint(
+          'For a forwarding subscription, Lag and Oldest cover what it has not forwarded yet. The other figures are those of its whole queue.',
+        ),
       !isPattern(topicName) && patternHints(consumers, hasDeadLetters),
     );
 
@@ -104,7 +89,6 @@ export const topicScreen = defineScreen({
       title,
       answer(sentence(topicName, consumers, route.params.has('cursor'))),
       problemPanel(problems),
-      resultView(local),
       facts([
         ['Retained messages', count(topic.messages)],
         ['Size', bytes(topic.bytes)],
@@ -124,7 +108,7 @@ export const topicScreen = defineScreen({
 
 /**
  * An absent limit has its default, which spares the messages that a subscription still needs. 0 means no limit.
- * @type {(config: import('../../api/http.js').Schemas['TopicConfig']) => [string, View][]}
+ * @type {(config: Schemas['TopicConfig']) => [string, View][]}
  */
 function limits({ max_age: setAge, max_bytes: maxBytes, max_per_key: maxPerKey, overflow }) {
   const maxAge = setAge ?? (maxPerKey ? '0s' : '24h, only for handled messages');
@@ -146,23 +130,18 @@ async function consumersOf(reader, topic, cursor) {
   const pages = await Promise.all(listed.map((it) => subscriptionsOf(reader, it, null)));
 
   const subscriptions = [own, ...pages].flatMap((page) => page?.items ?? []);
-  const items = byLag(await withQueues(reader, subscriptions));
+  const items = worstFirst(await withQueues(reader, subscriptions));
   const unlisted = patterns.filter((_, index) => index >= pages.length || pages[index]?.next_cursor);
   return { items, next: own?.next_cursor, patterns, unlisted, isPartial };
 }
 
 /** @type {(topic: string, consumers: Consumers, isLaterPage: boolean) => View} */
 function sentence(topic, { items, next, unlisted, isPartial }, isLaterPage) {
-  const [worst] = items;
-  if (worst?.lag > 0) return lagSentence(worst, worst.topic !== topic);
-
-  const failing = items.find((it) => it.target && it.dead > 0);
-  if (failing) return [name(failing.name), ` has ${plural(failing.dead, 'dead letter')} in its queue.`];
-  if (items.some(hasUnknownQueue))
-    return 'No subscription is behind in forwarding, but not all of their queues were read.';
+  const troubled = items.find((it) => !isCaughtUp(it));
+  if (troubled) return stateSentence(troubled, topic);
 
   const isComplete = !next && !isLaterPage && !isPartial && unlisted.length === 0 && mayReadAll('');
-  if (worst) return `No subscription ${isComplete ? '' : 'on this page '}is behind.`;
+  if (items.length > 0) return `No subscription ${isComplete ? '' : 'on this page '}is behind.`;
   return `This topic has no ${isComplete ? '' : 'direct '}subscriptions.`;
 }
 
@@ -199,7 +178,7 @@ function messageTable(topic, messages) {
     { label: 'Sequence', kind: 'tight', cell: (it) => h('a', { href: href(['topics', topic, it.seq]) }, it.seq) },
     { label: 'Published', kind: 'tight', cell: (it) => relativeTime(it.time) },
     messages.some((it) => it.key) && { label: 'Key', cell: (it) => it.key && name(it.key) },
-    messages.some((it) => it.dead) && { label: 'Reason', cell: (it) => it.dead?.reason && name(it.dead.reason) },
+    messages.some((it) => it.dead) && { label: 'Reason', cell: (it) => it.dead?.reason && prose(it.dead.reason) },
     { label: 'Value', kind: 'wide', cell: (it) => valuePreview(it) },
   ]);
 }
