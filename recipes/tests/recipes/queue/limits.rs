@@ -128,7 +128,8 @@ impl Model {
     fn fail(&mut self, at: usize, fatal: bool, counted: bool) {
         let sent = &mut self.messages[at];
         sent.deliveries -= u32::from(!counted);
-        let wait = self.config.retry.filter(|_| counted).map_or(0, |it| it.jittered(sent.id, sent.deliveries).0);
+        let wait =
+            self.config.retry.filter(|_| counted).map_or(0, |it| it.jittered(sent.id, sent.deliveries).0);
         let end = sent.expires.unwrap_or(u64::MAX).min(sent.at + self.config.retention.0);
         let is_too_late = wait > 0 && end <= self.now + wait;
 

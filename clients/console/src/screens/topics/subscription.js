@@ -49,7 +49,7 @@ export const subscriptionScreen = defineScreen({
     const [subscription] = own ? await withQueues(reader, [own]) : [null];
 
     if (!reader.stale) local.recording.add(readingOf(subscription));
-    const items = problems.items.filter((it) => (subscriptionOf(it) ?? subscriptionName) === subscriptionName);
+    const items = problems.items.filter((it) => (it.subscription ?? subscriptionName) === subscriptionName);
     return { topic, subscriptionName, subscription, problems: { ...problems, items, total: items.length } };
   },
 
@@ -82,11 +82,6 @@ export const subscriptionScreen = defineScreen({
     ];
   },
 });
-
-/** Some problems name their subscription only in their message. @type {(problem: import('../../ui/problems.js').Problem) => string | undefined} */
-function subscriptionOf({ subscription, message }) {
-  return subscription ?? /subscription,? `([^`]*)`/.exec(message)?.[1];
-}
 
 /** @type {(subscription: Subscription | null) => import('../../ui/activity/rates.js').Reading} */
 function readingOf(subscription) {

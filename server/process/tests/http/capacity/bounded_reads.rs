@@ -171,7 +171,11 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
             "/v1/queues/heavy/messages?state=ready&watch=true",
         ],
     ),
-    ("queues", "/v1/queues/{name}/count", &["/v1/queues/crowded/count", "/v1/queues/heavy/count?contains=absent"]),
+    (
+        "queues",
+        "/v1/queues/{name}/count",
+        &["/v1/queues/crowded/count", "/v1/queues/heavy/count?contains=absent"],
+    ),
     ("queues", "/v1/queues/{name}/messages/{id}", &["{message}"]),
     ("queues", "/v1/queues/{name}/receipts", &["/v1/queues/crowded/receipts?session={receiver}"]),
     ("topics", "/v1/queues/{name}/sources", &["/v1/queues/crowded/sources"]),
