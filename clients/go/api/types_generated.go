@@ -415,7 +415,7 @@ type AttentionItem struct {
 	Name string `json:"name,omitzero"`
 	// When the problem began, or the oldest affected work arrived. Absent if that is unknown.
 	Since time.Time `json:"since,omitzero"`
-	// The name of the subscription, if it is about a subscription's lost messages.
+	// The name of the subscription, if the problem is about one.
 	Subscription string `json:"subscription,omitzero"`
 }
 

@@ -142,7 +142,7 @@ export interface AttentionItem {
   name?: string;
   /** When the problem began, or the oldest affected work arrived. Absent if that is unknown. */
   since?: string;
-  /** The name of the subscription, if it is about a subscription's lost messages. */
+  /** The name of the subscription, if the problem is about one. */
   subscription?: string;
 }
 

@@ -378,7 +378,7 @@ public final class Model {
         /** When the problem began, or the oldest affected work arrived. Absent if that is unknown. */
         @JsonProperty public @Nullable Instant since() { return since; }
 
-        /** The name of the subscription, if it is about a subscription's lost messages. */
+        /** The name of the subscription, if the problem is about one. */
         @JsonProperty public @Nullable String subscription() { return subscription; }
 
         @Override public Map<String, Object> toJson() {
