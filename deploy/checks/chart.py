@@ -136,7 +136,8 @@ class PodSettings(unittest.TestCase):
         self.assertEqual(names(containers(release.server)), ["proxy", "chown", "coracle", "logs"])
         server = release.server["containers"][0]
         self.assertIn(variable, server["env"])
-        self.assertEqual(names(server["volumeMounts"]), ["data", "secrets", "tls", "extra", "data"])
+        own = ["data", "secrets", "tls", "metrics-token"]
+        self.assertEqual(names(server["volumeMounts"]), [*own, "extra", "data"])
         backup = containers(release.jobs["coracle-backup"])
         self.assertEqual(names(backup), ["proxy", "save", "upload"])
         self.assertIn(mounts[0], backup[-1]["volumeMounts"])
@@ -256,7 +257,8 @@ class Values(unittest.TestCase):
             self.assertIn("Service/coracle", objects)
             for name, it in Release(values).objects.items():
                 self.assertIn("/locks", name)
-                self.assertEqual(objects[name], it)
+                # Without a cluster to look it up in, the token is new each time.
+                self.assertEqual(objects[name] == it, name != "Secret/locks-metrics", name)
                 self.assertNotRegex(json.dumps(it), r'coracle(-\d|-peers|:7070)|/name": "coracle')
 
     def test_released_installations_keep_their_servers(self) -> None:
@@ -268,7 +270,9 @@ class Values(unittest.TestCase):
         reused = shutil.copytree(CHART, self.folder / "reused")
         shutil.copy(self.folder / "helm/values.yaml", reused)
         spec = {"nodeSelector": {"a": "1"}, "serviceAccountName": "own"}
-        for values in ({"image": "a"}, EVERYTHING | {"podSpec": spec, "user": None}):
+        # A ServiceMonitor adds its token to the servers, as the changelog says.
+        changes = {"podSpec": spec, "user": None, "monitoring": {"rules": True}}
+        for values in ({"image": "a"}, EVERYTHING | changes):
             old = Release(values, self.folder / "helm")
             for new in (Release(values), Release(values, reused)):
                 for name, it in old.objects.items():
@@ -277,6 +281,18 @@ class Values(unittest.TestCase):
                 for name, job in old.jobs.items():
                     for field in spec:
                         self.assertEqual(new.jobs[name].get(field), job.get(field))
+
+    def test_the_scraper_and_the_servers_have_the_same_token(self) -> None:
+        release = render()
+        (endpoint,) = release.objects["ServiceMonitor/coracle"]["spec"]["endpoints"]
+        name, key = (endpoint["authorization"]["credentials"][it] for it in ("name", "key"))
+        self.assertGreater(len(release.objects[f"Secret/{name}"]["data"][key]), 40)
+
+        server = release.server["containers"][0]
+        volumes = {it["secret"]["secretName"]: it["name"] for it in release.server["volumes"]}
+        paths = {it["name"]: it["mountPath"] for it in server["volumeMounts"]}
+        file = f"{paths[volumes[name]]}/{key}"
+        self.assertIn({"name": "CORACLE_METRICS_TOKEN_FILE", "value": file}, server["env"])
 
     def test_the_chart_contains_the_alert_rules(self) -> None:
         self.assertEqual([it for it in CHART.rglob("*") if it.is_symlink()], [])
