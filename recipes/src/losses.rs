@@ -144,17 +144,12 @@ fn evict(txn: &mut Txn<'_>, object: &Object) {
     put(txn, overflow_key(object.family()), &merged);
 }
 
-/// Returns an object's entry, after adding the losses that were only tallied so far.
-fn read_complete(txn: &mut Txn<'_>, object: &Object) -> Option<Loss> {
+/// Removes an object's entry with all losses so far, and the object too if nothing else keeps it.
+fn close(txn: &mut Txn<'_>, object: &Object) -> Option<Loss> {
     if let Object::Subscription(name) = object {
         topic::unconsumed::record_all(txn, name);
     }
-    read(txn.view(), object)
-}
 
-/// Removes an object's entry with all losses so far, and the object too if nothing else keeps it.
-fn close(txn: &mut Txn<'_>, object: &Object) -> Option<Loss> {
-    read_complete(txn, object)?;
     let loss = remove(txn, object)?;
     match object {
         Object::Queue(name) => queue::delete_if_unused(txn, name),

@@ -441,7 +441,7 @@ rules! {
         takes_message_ids,
         /// A queue's backoff differs between messages. Below, messages that fail together return together.
         jitters_backoff,
-        /// A dismissal can name the most lost messages that it may dismiss. Below, the server proposes no such bound.
+        /// A dismissal can name the most lost messages that it may dismiss. Below, the server checks that with a read.
         bounds_dismissals,
     }
 }

@@ -3,9 +3,9 @@
 use coracle_store::{Cause, Key, Rejection as StoreRejection, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::{ENTRY, Family, Object, RESOURCE_TYPE, close, overflow, overflow_key, read_complete};
+use super::{ENTRY, Family, Object, RESOURCE_TYPE, close, overflow, overflow_key, read};
 use crate::shared::{names, timer};
-use crate::{Operation, Outcome, RecipeOperation};
+use crate::{Operation, Outcome, RecipeOperation, topic};
 
 /// The operation that dismisses entries.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -60,7 +60,8 @@ pub(crate) fn dismiss(txn: &mut Txn<'_>, Dismiss(scope): &Dismiss) -> Result<Dis
         Scope::One(object) => close(txn, object).is_some(),
         Scope::Overflow(family) => txn.delete(&overflow_key(*family), Cause::Command),
         Scope::Prefix(family, prefix) => return Ok(dismiss_prefix(txn, *family, prefix)),
-        Scope::UpTo(scope, most) if lost_messages(txn, scope)? <= *most => {
+        Scope::UpTo(..) if !txn.level().bounds_dismissals() => return Err(StoreRejection::Malformed),
+        Scope::UpTo(scope, most) if scope.lost_messages(txn.view()) <= *most => {
             return dismiss(txn, &Dismiss(Scope::clone(scope)));
         }
         Scope::UpTo(..) => false,
@@ -68,14 +69,20 @@ pub(crate) fn dismiss(txn: &mut Txn<'_>, Dismiss(scope): &Dismiss) -> Result<Dis
     Ok(Dismissed { count: was_listed.into(), has_more: false })
 }
 
-fn lost_messages(txn: &mut Txn<'_>, scope: &Scope) -> Result<u64, StoreRejection> {
-    let loss = match scope {
-        _ if !txn.level().bounds_dismissals() => return Err(StoreRejection::Malformed),
-        Scope::One(object) => read_complete(txn, object),
-        Scope::Overflow(family) => overflow(txn.view(), *family).map(|it| it.loss),
-        Scope::Prefix(..) | Scope::UpTo(..) => return Err(StoreRejection::Malformed),
-    };
-    Ok(loss.map_or(0, |loss| loss.messages))
+impl Scope {
+    /// Returns the number that the problem of one object, or of an overflow, shows. Any other scope has no bound.
+    #[must_use]
+    pub fn lost_messages(&self, view: View<'_>) -> u64 {
+        let count = match self {
+            Self::One(Object::Subscription(name)) => topic::subscription(view, name)
+                .and_then(|it| topic::lost_messages(view, name, &it))
+                .map(|it| it.count),
+            Self::One(object) => read(view, object).map(|it| it.messages),
+            Self::Overflow(family) => overflow(view, *family).map(|it| it.loss.messages),
+            Self::Prefix(..) | Self::UpTo(..) => Some(u64::MAX),
+        };
+        count.unwrap_or(0)
+    }
 }
 
 fn dismiss_prefix(txn: &mut Txn<'_>, family: Family, prefix: &str) -> Dismissed {

@@ -22,7 +22,16 @@ pub async fn dismiss(
 ) -> Result<AppReply<u64>, ApiError> {
     let scope = match lost {
         Some(most) if app.node.read(Store::level).bounds_dismissals() => Scope::UpTo(scope.into(), most),
-        _ => scope,
+        // While the cluster has the previous release's level, a read has to check the bound.
+        Some(most) => {
+            app.read_barrier(caller.deadline).await?;
+            let has_more = app.node.read(|store| scope.lost_messages(store.view())) > most;
+            if has_more && app.is_authorized(caller, &Dismiss(scope.clone()).into()) {
+                return Ok(AppReply { revision: app.revision(), replayed: false, outcome: 0 });
+            }
+            scope
+        }
+        None => scope,
     };
 
     let mut count = 0;

@@ -72,8 +72,9 @@ impl ClientMemory {
     ///
     /// Returns how many bytes connections must give back, because the data has grown into what they have borrowed.
     pub fn record_size(&self, process_bytes: usize) -> usize {
-        // An upload is counted before it has arrived, so its bytes may not be part of the measurement.
-        let allocated = self.total_used().saturating_sub(self.used(Purpose::Uploads));
+        // Uploads and renewals are counted in advance, so their bytes may not be part of the measurement.
+        let in_advance = self.used(Purpose::Uploads) + self.used(Purpose::Renewals);
+        let allocated = self.total_used().saturating_sub(in_advance);
         let promised = self.shares.into_iter().fold(process_bytes, usize::saturating_add);
         self.spare.store(self.ceiling.saturating_add(allocated).saturating_sub(promised), Relaxed);
 

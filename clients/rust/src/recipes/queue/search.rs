@@ -128,8 +128,8 @@ impl MessageSearch {
         self
     }
 
-    /// Counts the messages, with one request for each 10,000 that the server examines. [`MessageCount::groups`] has the
-    /// largest groups among the first 10,000.
+    /// Counts the messages, with one request for each 10,000 that the server examines. [`MessageCount::groups`] adds up
+    /// the largest groups of each part, so after several requests its counts are lower bounds.
     pub async fn count(&self) -> Result<MessageCount, Error> {
         let mut total = self.count_part(None).await?;
         while let Some(cursor) = total.next_cursor.take() {
@@ -138,7 +138,16 @@ impl MessageSearch {
             total.in_flight += part.in_flight;
             total.scanned += part.scanned;
             total.next_cursor = part.next_cursor;
+            for group in part.groups {
+                match total.groups.iter_mut().find(|known| known.name == group.name) {
+                    Some(known) => known.count += group.count,
+                    None => total.groups.push(group),
+                }
+            }
         }
+
+        total.groups.sort_by_key(|group| std::cmp::Reverse(group.count));
+        total.groups.truncate(5);
         Ok(total)
     }
 

@@ -221,7 +221,7 @@ async fn apply(
     Ok(all)
 }
 
-/// A search of the current state, whose matches are used up in batches.
+/// A search whose matches are used up in batches.
 #[derive(Default)]
 struct Scan {
     ids: Vec<MessageId>,

@@ -37,7 +37,9 @@ pub struct MessageFilter {
     /// Text in the value, an ID, the trace context, the group, a header or the failure reason.
     pub contains: Option<TextFilter>,
     pub waiting_for: Option<wire::WaitingFor>,
-    /// The message was sent up to this revision. If a state is selected, it has also been in that state since then.
+    /// The message is no dead letter of another queue than this one.
+    pub origin: Option<String>,
+    /// The message already met the other conditions at this revision.
     pub until: Option<Revision>,
 }
 
@@ -59,8 +61,13 @@ impl MessageFilter {
 
     /// Whether there are conditions besides `until`.
     pub(super) fn has_attributes(&self) -> bool {
-        let Self { id, group, dedup_id, contains, waiting_for, until: _ } = self;
-        id.is_some() || group.is_some() || dedup_id.is_some() || contains.is_some() || waiting_for.is_some()
+        let Self { id, group, dedup_id, contains, waiting_for, origin, until: _ } = self;
+        id.is_some()
+            || group.is_some()
+            || dedup_id.is_some()
+            || contains.is_some()
+            || waiting_for.is_some()
+            || origin.is_some()
     }
 
     fn matches(&self, message: &MessageDetails) -> bool {
@@ -79,6 +86,7 @@ impl MessageFilter {
             && (self.group.is_none() || groups.contains(&self.group.as_deref()))
             && (self.dedup_id.is_none() || self.dedup_id.as_deref() == message.dedup_id.as_deref())
             && (self.waiting_for.is_none() || self.waiting_for == message.waiting_for.map(waiting_for))
+            && self.origin.as_deref().zip(death).is_none_or(|(origin, death)| *origin == *death.queue)
             && self.contains.as_ref().is_none_or(contains)
     }
 }
@@ -127,7 +135,8 @@ impl MessageSelector {
         let mut scanned = 0;
         let mut bytes = 0;
         let mut yielded_at = 0;
-        let mut reader = app.node.pinned_reader(at);
+        let until = filter.until.map(|until| until.min(app.revision()));
+        let mut reader = app.node.pinned_reader(at.or(until.filter(|_| self.depends_on_others(app, filter))));
 
         loop {
             let batch = lister.read_batch(&mut reader, after.as_deref(), usize::MAX).await?;
@@ -137,12 +146,15 @@ impl MessageSelector {
             for (index, (position, handle)) in batch.items.into_iter().enumerate() {
                 after = Some(position);
                 let Some(handle) = handle else { continue };
-                let message = handle.preview(value_bytes);
+                let mut message = handle.preview(value_bytes);
                 scanned += 1;
                 bytes += message.value.len() + texts(&message).map(str::len).sum::<usize>();
 
+                let is_later = |revision| filter.until.is_some_and(|until| revision > until);
+                // The reason may be that of a later failure.
+                message.reason.take_if(|_| is_later(handle.entered));
                 let since = if self.state.is_some() { handle.entered } else { message.id.revision };
-                let is_match = filter.until.is_none_or(|until| since <= until) && filter.matches(&message);
+                let is_match = !is_later(since) && filter.matches(&message);
                 let is_page_full = is_match && found(handle, message).is_break();
                 // IDs are unique across all queues, and a message has at most one dead letter.
                 let is_complete = (is_match && filter.id.is_some()) || (index + 1 == length && !batch.more);
@@ -166,7 +178,13 @@ impl MessageSelector {
         }
     }
 
-    /// Counts the matches of one search of the current state. Also returns the position to continue after.
+    /// Whether a message can begin to match without changing itself. Only a past state then shows whether it did.
+    fn depends_on_others(&self, app: &App, filter: &MessageFilter) -> bool {
+        filter.waiting_for.is_some_and(|it| !matches!(it, wire::WaitingFor::Delay | wire::WaitingFor::Retry))
+            || (self.state.is_some() && super::config(app, &self.queue).kind == queue::Kind::Barrier)
+    }
+
+    /// Counts the matches of one search. Also returns the position to continue after.
     ///
     /// # Errors
     /// The revision at which the search began can no longer be read.

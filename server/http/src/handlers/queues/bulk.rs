@@ -17,6 +17,7 @@ pub fn routes() -> Routes {
             .summary(
                 "Delete the selected messages that were sent before this request, and are not in flight.",
             )
+            .description("With `state=dead`, it keeps the dead letters that came from other queues.")
             .audited(Audit::InFile)
             .urgency(Urgency::Exempt)
             .problems(&[ErrorCode::NotImplemented]),
@@ -46,7 +47,9 @@ async fn purge(
     QueryParams(PurgeParams { selector, in_flight }): QueryParams<PurgeParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::queue::RedriveResult> {
-    let selected = select(&mut call, &name, selector).await?;
+    let mut selected = select(&mut call, &name, selector).await?;
+    // Other queues may share the dead-letter queue.
+    selected.filter.origin = Some(name).filter(|name| *name != selected.selector.queue);
     let done = app::purge_selected(&call.state, caller, selected, in_flight).await?;
     Ok(Reply::written(&done, &body::count(done.outcome, done.revision)))
 }

@@ -41,8 +41,7 @@ params! { #[derive(Debug, Default, PartialEq)] struct SelectorParams {
     /// Select only messages with this text, ignoring case, in the value, an ID, the trace context, the group, a header or
     /// the failure reason.
     contains: Option<String> = filter::CONTAINS,
-    /// Select only the messages that were sent up to this revision, such as that of a count. With `state` or
-    /// `waiting_for`, they must also have been in their state since then.
+    /// Leave out the messages that were sent, or began to match, after this revision, such as that of a count.
     until: Option<Revision> = number(0, 1 << 53).example("812").not_for_watch(),
 }}
 
@@ -71,7 +70,7 @@ impl SelectorParams {
         Ok(Selected::new(
             queue,
             state,
-            MessageFilter { id: None, group, dedup_id, contains, waiting_for, until },
+            MessageFilter { id: None, group, dedup_id, contains, waiting_for, origin: None, until },
         ))
     }
 }

@@ -26,8 +26,8 @@ use crate::request::extract::WithBody;
 use crate::request::{body, names};
 use crate::response::combined::write_results;
 
-/// The memory of one renewal while it waits for the leader.
-const RENEWAL_BYTES: usize = 4 * 1024;
+/// The most memory of one renewal while it waits for the leader, with its result.
+const RENEWAL_BYTES: usize = 8 * 1024;
 /// The shortest wait for a further result, once a renewal has succeeded.
 const MIN_PATIENCE: Duration = Duration::from_millis(250);
 

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::problems::{ATTENTION_AFTER, expect_problems, start_impatient};
 use crate::auth::start_with_auth;
 use crate::reads::attention::run;
-use crate::support::server::TestServer;
+use crate::support::server::{TestServer, start};
 
 async fn dismiss(server: &TestServer, query: &str) -> u64 {
     let path = format!("/v1/attention/dismiss?{query}");
@@ -31,7 +31,15 @@ async fn a_queue_that_lost_messages_is_reported_until_that_is_dismissed() {
 
 #[tokio::test]
 async fn a_dismissal_clears_no_loss_that_was_not_shown() {
-    let server = start_impatient().await;
+    dismiss_with_bounds(start_impatient().await).await;
+}
+
+#[tokio::test]
+async fn a_dismissal_clears_no_loss_that_was_not_shown_during_an_upgrade() {
+    dismiss_with_bounds(start(|config| config.hold_level = true).await).await;
+}
+
+async fn dismiss_with_bounds(server: TestServer) {
     run(&server, &[r#"PUT topics/t {"max_age":"1s"}"#, "PUT topics/t/subscriptions/s {}"]).await;
     for _ in 0..2 {
         run(&server, &["POST queues/q/messages?ttl=1s x", "POST topics/t/messages x"]).await;

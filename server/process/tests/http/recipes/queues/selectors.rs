@@ -104,6 +104,55 @@ async fn an_action_leaves_alone_what_its_count_did_not_include() {
 }
 
 #[tokio::test]
+async fn a_purge_leaves_alone_what_began_to_match_after_its_count() {
+    let cases = [
+        ("waiting_for=max_in_flight", "", "receive"),
+        ("waiting_for=group_concurrency", "group=g", "receive"),
+        ("waiting_for=paused", "", "close"),
+        ("contains=timeout", "", "nack"),
+    ];
+    for (selector, options, change) in cases {
+        let server = start(|_| {}).await;
+        call(&server, 201, "PUT", "q", r#"{"max_in_flight":1}"#).await;
+        for _ in 0..3 {
+            send(&server, options, "x").await;
+        }
+        let until = get(&server, &format!("q/count?{selector}")).await["revision"].clone();
+        let repeatable = format!("q/purge?{selector}&idempotency_key=once");
+        let first = post(&server, &repeatable).await;
+
+        if change == "nack" {
+            settle_next(&server, "nack?reason=timeout").await;
+        } else {
+            post(&server, &format!("q/{change}")).await;
+        }
+        assert_ne!(get(&server, &format!("q/count?{selector}")).await["count"], 0, "{selector}");
+        assert_eq!(
+            post(&server, &format!("q/purge?{selector}&until={until}")).await["count"],
+            0,
+            "{selector}"
+        );
+        assert_eq!(post(&server, &repeatable).await, first, "{selector}");
+        assert_eq!(get(&server, "q").await["length"], 3, "{selector}");
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_purge_of_dead_letters_keeps_those_of_other_queues() {
+    let server = start(|_| {}).await;
+    call(&server, 201, "PUT", "q", r#"{"dead_letter":"other.dead"}"#).await;
+    send(&server, "", "own").await;
+    settle_next(&server, "nack?fatal=true").await;
+    call(&server, 201, "POST", "other/messages", "foreign").await;
+    let receipt = column(&post(&server, "other/receive").await, "receipt").remove(0);
+    post(&server, &format!("other/nack?fatal=true&receipt={receipt}")).await;
+
+    assert_eq!(post(&server, "q/purge?state=dead").await["count"], 1);
+    assert_eq!(values(&server, "state=dead").await, ["foreign"]);
+}
+
+#[tokio::test]
 async fn a_purge_keeps_messages_in_flight_unless_asked() {
     let server = start(|_| {}).await;
     for value in ["running", "waiting"] {
