@@ -116,7 +116,7 @@ async fn operate(load_context: &LoadContext, client: &Client, queue: Queue) -> V
 
 /// Reads the original ID, the body and the delivery count of each dead letter.
 async fn read_dead(app: App, caller: Caller) -> Result<Vec<(MessageId, (Value, u32))>, ApiError> {
-    let queue = app::dead_letters(&app, &caller, NAME).await?;
+    let queue = app::dead_letter_source(&app, &caller, NAME).await?;
     let list = app::MessageSelector { queue, state: None, generation: None };
     let letters = list.lister(|found| found.read());
     let mut after = None;

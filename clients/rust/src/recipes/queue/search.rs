@@ -43,6 +43,7 @@ pub struct MessageSearch {
     limit: u64,
 }
 
+#[allow(clippy::missing_errors_doc, reason = "see `Error`")]
 impl MessageSearch {
     pub(super) fn new(queue: Queue) -> Self {
         Self {

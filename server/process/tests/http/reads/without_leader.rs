@@ -58,7 +58,7 @@ fn targets(path: &str, operation: &Value, session: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_stale_read_works_without_a_leader() {
-    let (server, session) = without_leader().await;
+    let (server, session) = Box::pin(without_leader()).await;
 
     let mut succeeded = 0;
     let mut failed = Vec::new();

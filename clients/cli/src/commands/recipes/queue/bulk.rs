@@ -9,6 +9,8 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND};
 
+const DEAD_LETTER_SUFFIX: &str = ".dead";
+
 #[derive(Debug, clap::Args)]
 pub struct BulkArgs {
     /// Name of the queue
@@ -86,7 +88,7 @@ pub async fn redrive(
         return redrive_ids(connection, &bulk.queue, &ids, to.as_deref()).await;
     }
 
-    let holds_dead_letters = bulk.queue.ends_with(".dead");
+    let holds_dead_letters = bulk.queue.ends_with(DEAD_LETTER_SUFFIX);
     let narrow = |search: MessageSearch| if holds_dead_letters { search } else { search.dead() };
     bulk.run(connection, "redriven", narrow, async |search| search.redrive(to.as_deref()).await).await
 }
