@@ -199,7 +199,9 @@ async fn prometheus_answers_each_query_of_the_dashboard_with_authentication_and_
     let (mut cluster, addresses) = in_use(3).await;
     let dead = cluster.follower().await;
     let http = cluster.nodes[0].http().clone();
-    let admin = format!("Bearer {}", http.post("/v1/auth/init", "").expect_success().await.string("token"));
+    let token = format!("cor_{}", "a".repeat(43));
+    http.post("/v1/auth/init", format!(r#"{{"token":"{token}"}}"#)).expect_success().await;
+    let admin = format!("Bearer {token}");
     let folder = cluster.folder().join("scraper");
     std::fs::create_dir(&folder).expect("created");
     let (mut running, prometheus) = start(&folder, &addresses);
